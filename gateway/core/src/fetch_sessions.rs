@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chronik_security::principal::Principal;
+use chronik_service::memory::MemoryBudget;
 use parking_lot::{Mutex, MutexGuard};
 
 use self::broker_sessions::BrokerFetchSessions;
@@ -26,8 +27,10 @@ use crate::protocol::produce::TopicKey;
 
 /// A gateway accepts as many connections by default.
 pub const SESSIONS_MAX: usize = 10_000;
-/// Most partitions in all sessions together: about 100 MB, at 200 bytes each.
+/// Most partitions in all sessions together, unless they would take more than their share of the memory budget.
 const PARTITIONS_MAX: usize = 500_000;
+const PARTITION_BYTES: usize = 200;
+const BUDGET_PARTS: usize = 8;
 /// A new session may replace one that was not used for this long, or a smaller one that
 /// began this long ago (Kafka's rule).
 const EVICTION_AGE: Duration = Duration::from_secs(120);
@@ -177,6 +180,7 @@ impl FetchSessionContext {
     }
 }
 
+#[cfg(test)]
 impl Default for FetchSessions {
     fn default() -> Self {
         Self::new(SESSIONS_MAX, PARTITIONS_MAX)
@@ -184,6 +188,11 @@ impl Default for FetchSessions {
 }
 
 impl FetchSessions {
+    pub fn within(budget: MemoryBudget) -> Self {
+        let affordable = budget.share_bytes(BUDGET_PARTS) / PARTITION_BYTES;
+        Self::new(SESSIONS_MAX, affordable.min(PARTITIONS_MAX))
+    }
+
     fn new(sessions_max: usize, partitions_max: usize) -> Self {
         Self {
             inner: Mutex::new(SessionCache {

@@ -253,7 +253,7 @@ impl GatewayServices {
             router,
             controllers,
             producer_ids: ProducerIdAllocator::default(),
-            fetch_sessions: FetchSessions::default(),
+            fetch_sessions: FetchSessions::within(memory.budget),
             share_session_ids: AtomicU64::new(0),
             memory,
             shard_balancer: ShardBalancer::new(shards, &metrics),

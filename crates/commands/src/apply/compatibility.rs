@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use chronik_types::schema_subject::{context_prefix, subject_context};
 use clap::ValueEnum as _;
 use reqwest::Method;
@@ -86,48 +86,6 @@ pub async fn file_changes_level(
         }
     }
     Ok(false)
-}
-
-/// Makes a request while the subject has the level NONE. The subject gets its level back also if the request fails.
-pub async fn with_level_none<T>(
-    registry: &RegistryRestClient,
-    subject: &str,
-    request: impl Future<Output = Result<T, RegistryError>>,
-) -> anyhow::Result<T> {
-    let (config, path) = (
-        fetch_subject_config(registry, subject).await?,
-        level_write_path(subject),
-    );
-    let own = config[LEVEL_FIELD].as_str();
-    let set = async |level: &str| {
-        registry
-            .put(&path, &json!({"compatibility": level}))
-            .await
-            .map(drop)
-    };
-    let outcome = match set("NONE").await {
-        Ok(()) => request.await,
-        Err(error @ RegistryError::Refused { status, .. }) if status.is_client_error() => {
-            return Err(error.into());
-        }
-        // The level may have changed all the same.
-        Err(error) => Err(error),
-    };
-    let restored = match own {
-        Some(level) => set(level).await,
-        // A level can only be removed together with the subject's other settings.
-        None => match registry.delete_if_exists(&path).await {
-            Ok(()) if !config.is_null() => registry.put(&path, &config).await.map(drop),
-            reset => reset,
-        },
-    };
-    restored.with_context(|| {
-        format!(
-            "the subject may be left at the level NONE; give `chronik schema compatibility` the subject and {}",
-            own.unwrap_or("--reset")
-        )
-    })?;
-    Ok(outcome?)
 }
 
 /// Returns `None` for a subject that has no level of its own.

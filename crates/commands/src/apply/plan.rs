@@ -11,7 +11,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::compatibility;
 use super::configs::DesiredConfigs;
 use super::defaults::ApprovedLosses;
 use super::location::TomlLocation;
@@ -51,8 +50,6 @@ pub struct ApplyStep {
     /// The line of its entry, such as "line 7".
     line: String,
     is_for_registry: bool,
-    /// The subject whose compatibility level does not count for this request.
-    unchecked_subject: Option<String>,
     precondition: Option<Precondition>,
     /// Set only for a change of the defaults.
     pub approved_losses: Option<ApprovedLosses>,
@@ -74,7 +71,6 @@ impl ApplyStep {
             deletes: false,
             line: location.to_string(),
             is_for_registry: false,
-            unchecked_subject: None,
             precondition: None,
             approved_losses: None,
             method,
@@ -90,13 +86,6 @@ impl ApplyStep {
     pub fn for_registry(self) -> Self {
         Self {
             is_for_registry: true,
-            ..self
-        }
-    }
-
-    pub fn with_unchecked_subject(self, subject: Option<String>) -> Self {
-        Self {
-            unchecked_subject: subject,
             ..self
         }
     }
@@ -223,17 +212,7 @@ impl TargetCluster {
             shown.check_no_new_losses(&self.rest).await?;
         }
         Ok(match (registry, &step.body) {
-            (Some(registry), body) => {
-                let request = registry.request(method, path, body.as_ref());
-                match &step.unchecked_subject {
-                    Some(subject) => {
-                        compatibility::with_level_none(registry, subject, request)
-                            .await?
-                            .body
-                    }
-                    None => request.await?.body,
-                }
-            }
+            (Some(registry), body) => registry.request(method, path, body.as_ref()).await?.body,
             (None, Some(body)) => self.rest.send(method, path, body).await?.body,
             (None, None) => self.rest.send_without_body(method, path).await?.body,
         })

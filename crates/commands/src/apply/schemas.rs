@@ -249,11 +249,14 @@ pub async fn plan(
                 .unchecked
                 .then_some(", without a check of its compatibility"),
         );
-        let step = ApplyStep::new(line, text, Method::POST, &versions_path(subject), &body);
-        plan.steps.push(
-            step.for_registry()
-                .with_unchecked_subject(entry.unchecked.then(|| subject.clone())),
-        );
+        let path = versions_path(subject)
+            + if entry.unchecked {
+                "?unchecked=true"
+            } else {
+                ""
+            };
+        let step = ApplyStep::new(line, text, Method::POST, &path, &body);
+        plan.steps.push(step.for_registry());
     }
     Ok(())
 }

@@ -289,8 +289,7 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
     ),
     boolean_key(
         STRICT_PAYLOAD_VALIDATION,
-        "With payload validation, JSON must also fit each format of its schema, and patterns have only their meaning \
-         in ECMAScript",
+        "With payload validation, JSON must also fit each format of its schema",
     ),
     ignored_key(
         "preallocate",

@@ -47,7 +47,7 @@ pub const SUBJECT_STRATEGIES: [&str; 3] = [
 pub struct TopicValidation {
     pub key: Option<KeyOrValueValidation>,
     pub value: Option<KeyOrValueValidation>,
-    /// JSON must also fit each `format`, and each pattern as ECMAScript reads it.
+    /// JSON must also fit each `format`.
     pub is_strict: bool,
     /// The schema context of the subjects, without its dot. Empty for the default one.
     pub context: String,

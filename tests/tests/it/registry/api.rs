@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use chronik_tests::cluster::{Cluster, Options};
+use chronik_tests::figures::peak_memory_mib;
 use chronik_tests::login::Login;
 use chronik_tests::operator::Operator;
 use chronik_tests::records::Records;
@@ -11,6 +13,7 @@ use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
 
 const DEADLINE: Duration = Duration::from_secs(120);
+const BUDGET_MIB: u32 = 256;
 
 struct Api(Rest);
 
@@ -85,8 +88,13 @@ fn routes_rights_and_an_outage() {
 
 #[test]
 fn contexts_keep_their_schemas_apart() {
-    let mut cluster = Cluster::start_with("registry-contexts", Options::smallest());
+    let budget = (BUDGET_MIB << 20).to_string();
+    let options = Options::smallest().with_setting("CHRONIK_GATEWAY_MEMORY_BUDGET_BYTES", &budget);
+    let mut cluster = Cluster::start_with("registry-contexts", options);
     let api = Api::of(&cluster, None);
+    // Ids still start at 1 after another topic was deleted.
+    Records::create(&cluster, "deleted", 1, json!({}));
+    Operator::of(&cluster).chronik("topic delete deleted --yes");
     api.expect(
         "POST /subjects/t-value/versions",
         &schema("\"int\""),
@@ -100,6 +108,10 @@ fn contexts_keep_their_schemas_apart() {
         &schema("\"double\""),
         &json!({"id": 800_001}),
     );
+    a_version_inherits_what_its_request_leaves_out(&api);
+    only_an_unchecked_request_skips_the_level(&api);
+    refusals_begin_with_confluents_words(&api);
+    many_unicode_patterns_fit_the_budget(&cluster, &api);
     cluster.assert_no_panic();
     cluster.stop();
 }
@@ -191,6 +203,84 @@ fn contexts_and_metadata_select_schemas(api: &Api) {
     }
 }
 
+#[rustfmt::skip]
+fn a_version_inherits_what_its_request_leaves_out(api: &Api) {
+    let references = json!([{"name": "n", "subject": "number", "version": 1}]);
+    let first = json!({"schemaType": "JSON", "schema": r#"{"$ref":"n"}"#, "references": references});
+    let tag = json!({"metadata": {"properties": {"major": "1"}}});
+    let rules = json!({"ruleSet": {"domainRules": [{"name": "r"}]}});
+    let version = |number: u32| {
+        let mut version = first.clone();
+        (version["version"], version["metadata"]) = (number.into(), tag["metadata"].clone());
+        version
+    };
+    let register = "POST /subjects/tagged/versions";
+    let steps = [
+        (register, &tag, error(42201)),
+        (register, &first, json!({"version": 1})),
+        (register, &json!({"scheme": "{}"}), error(42201)),
+        ("POST /compatibility/subjects/tagged/versions", &tag, json!({"is_compatible": true})),
+        (register, &tag, version(2)),
+        (register, &tag, version(2)),
+        (register, &rules, version(3)),
+        ("POST /subjects/tagged", &rules, version(3)),
+    ];
+    for (request, body, wanted) in steps {
+        api.expect(request, body, &wanted);
+    }
+}
+
+fn only_an_unchecked_request_skips_the_level(api: &Api) {
+    let register = "POST /subjects/new/versions";
+    let unchecked = format!("{register}?unchecked=true");
+    api.expect(&unchecked, &schema("\"string\""), &json!({"version": 2}));
+    api.expect(&unchecked, &schema("\"unknown\""), &error(42201));
+    api.expect(register, &schema("\"int\""), &error(409));
+}
+
+#[rustfmt::skip]
+fn refusals_begin_with_confluents_words(api: &Api) {
+    let (none, int) = (Value::Null, schema("\"int\""));
+    for (request, body, words) in [
+        ("GET /subjects/x/versions", &none, "Subject 'x' not found."),
+        ("GET /subjects/new/versions/9", &none, "Version 9 not found."),
+        ("GET /schemas/ids/77", &none, "Schema 77 not found"),
+        ("POST /subjects/new", &int, "Schema not found"),
+        ("POST /subjects/new/versions", &schema("{"), "Invalid schema"),
+        ("POST /subjects/new/versions", &int, "Schema being registered is incompatible with an earlier schema"),
+        ("DELETE /subjects/new?permanent=true", &none, "Subject 'new' was not deleted first"),
+        ("DELETE /subjects/number", &none, "One or more references exist to the schema"),
+    ] {
+        let response = api.send(request, body);
+        assert!(response["message"].as_str().is_some_and(|text| text.starts_with(words)), "{request}: {response}");
+    }
+}
+
+fn many_unicode_patterns_fit_the_budget(cluster: &Cluster, api: &Api) {
+    let record_with_new_schema = |number: u32| {
+        // No two schemas have the same pattern.
+        let name =
+            |most: u32| json!({"pattern": format!(r"^[\p{{L}} .'-]{{1,{most}}}(#{number})?$")});
+        let text = json!({"properties": {"first": name(80), "last": name(100), "city": name(60)}});
+        let body = json!({"schemaType": "JSON", "schema": text.to_string()});
+        let registered = api.send("POST /subjects/people-value/versions?unchecked=true", &body);
+        let id = registered["id"].as_u64().expect("an id") as u32;
+        let value = json!({"first": "Zoë", "last": "O'Neill", "city": "東京"}).to_string();
+        let value = [&[0], &id.to_be_bytes()[..], value.as_bytes()].concat();
+        json!({"value_base64": BASE64_STANDARD.encode(value)})
+    };
+    let configs = json!({"value.payload.validation": "true"});
+    let topic = Records::create(cluster, "people", 1, configs);
+    let pid = cluster.service("gateway-1").process.pid;
+    let before_mib = peak_memory_mib(pid);
+    for records in Vec::from_iter((0..400).map(record_with_new_schema)).chunks(20) {
+        topic.write("none", records);
+    }
+    let peak_mib = peak_memory_mib(pid);
+    println!("400 schemas took the gateway from {before_mib:.0} to {peak_mib:.0} MiB");
+    assert!(peak_mib < f64::from(BUDGET_MIB), "{peak_mib} MiB");
+}
+
 fn records_have_the_schemas_of_their_topics_context(cluster: &Cluster, api: &Api) {
     api.send("POST /subjects/regional-value/versions", &schema("\"int\""));
     api.send(
@@ -226,6 +316,7 @@ fn acls_of_topics_decide(cluster: &Cluster, admin: &Api) {
         ("GET /schemas?subjectPrefix=secret", &none, json!([])),
         ("PUT /config/t-key", &level("NONE"), error(40301)),
         ("PUT /config", &level("NONE"), error(40301)),
+        ("POST /subjects/t-key/versions?unchecked=true", &schema("\"string\""), error(40301)),
         ("PUT /mode/t-key", &json!({"mode": "IMPORT"}), error(40301)),
         ("DELETE /subjects/t-key", &none, error(40301)),
         ("POST /subjects/u-key/versions", &schema("\"int\""), error(40301)),

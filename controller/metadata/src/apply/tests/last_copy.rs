@@ -3,6 +3,7 @@
 use chronik_controller_fixtures::topic_mut;
 use chronik_types::cluster_image::ImageChange;
 use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::facts::ClusterFact;
 use chronik_types::recovery::RecoverySource;
 use chronik_types::topic_config::SCHEMAS_TOPIC;
 use chronik_types::topic_name::CONSUMER_OFFSETS;
@@ -81,21 +82,20 @@ fn a_deletion_counts_as_that_of_the_schemas_topic_only_if_it_may_be_one() {
         (ClusterLevel::V0_6, SCHEMAS_TOPIC, true),
         (ClusterLevel::FLOOR, "orders", true),
     ] {
-        let mut state = five_brokers();
+        let mut image = chronik_controller_fixtures::image(1, &[&[1]]);
         let mut delete_as = |name: &str, level| {
-            decide(&mut state, OperatorDecision::RaiseLevel(level));
-            let mut image = state.image.clone();
+            image.set_fact(ClusterFact::Level(level));
             topic_mut(&mut image).name = name.into();
             let mut change = ImageChange {
-                removed_topics: vec![topic_id(1)],
+                removed_topics: vec![topic_mut(&mut image).topic_id],
                 ..ImageChange::default()
             };
             record_deletions(&image, &mut change);
             change
                 .facts
                 .into_iter()
-                .for_each(|fact| state.image.set_fact(fact));
-            state.image.may_have_deleted_schemas_topic()
+                .for_each(|fact| image.set_fact(fact));
+            image.may_have_deleted_schemas_topic()
         };
         assert_eq!(delete_as(name, level), expected, "{name} at {level}");
         assert_eq!(
