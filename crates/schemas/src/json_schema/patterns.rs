@@ -176,8 +176,8 @@ mod tests {
     use super::*;
 
     /// The pieces of random patterns, with the syntax that the engines read differently.
-    const PIECES: &str = r"a b A 1 _ é 😀 . . ^ $ | * + ? {2} {1,2} { } [ [ [^ ] ] - - && ~ ( (?: ) ) \d \D \w \W \s \S
-        \b \B \a \- \. \< \r \v \x41 \u00e9 \p{L} \P{Lu} [a-é] [^é] [\s\d] ^(?!a) ^(?=.b)";
+    const PIECES: &str = r"a b A 1 _ é 😀 . . ^ $ | * + ? {2} {1,2} { } [ [ [^ ] ] - - && ~ ( (?: ) ) \d \D \w \W
+        \s \S \b \B \a \- \. \< \r \v \x41 \u00e9 \p{L} \P{Lu} [a-é] [^é] [\s\d] ^(?!a) ^(?=.b)";
     const CHARS: &str = "abA1_-.&~<{]é É\u{7}\u{8}\r\n\u{b}\u{85}\u{a0}\u{663}\u{2028}\u{feff}😀";
 
     #[test]

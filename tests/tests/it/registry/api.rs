@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::figures::peak_memory_mib;
+use chronik_tests::figures::{peak_memory_mib, report};
 use chronik_tests::login::Login;
 use chronik_tests::operator::Operator;
 use chronik_tests::records::Records;
@@ -257,17 +256,23 @@ fn refusals_begin_with_confluents_words(api: &Api) {
 }
 
 fn many_unicode_patterns_fit_the_budget(cluster: &Cluster, api: &Api) {
+    api.send("PUT /mode/people-value", &json!({"mode": "IMPORT"}));
     let record_with_new_schema = |number: u32| {
         // No two schemas have the same pattern.
         let name =
             |most: u32| json!({"pattern": format!(r"^[\p{{L}} .'-]{{1,{most}}}(#{number})?$")});
         let text = json!({"properties": {"first": name(80), "last": name(100), "city": name(60)}});
-        let body = json!({"schemaType": "JSON", "schema": text.to_string()});
-        let registered = api.send("POST /subjects/people-value/versions?unchecked=true", &body);
-        let id = registered["id"].as_u64().expect("an id") as u32;
-        let value = json!({"first": "Zoë", "last": "O'Neill", "city": "東京"}).to_string();
-        let value = [&[0], &id.to_be_bytes()[..], value.as_bytes()].concat();
-        json!({"value_base64": BASE64_STANDARD.encode(value)})
+        // The bytes of this id are ASCII, so the record can be sent as text.
+        let id: u32 = (32 << 16) + ((number / 100) << 8) + number % 100;
+        let body = json!({"schemaType": "JSON", "schema": text.to_string(), "id": id});
+        api.expect(
+            "POST /subjects/people-value/versions",
+            &body,
+            &json!({"id": id}),
+        );
+        let id = String::from_iter(id.to_be_bytes().map(char::from));
+        let value = json!({"first": "Zoë", "last": "O'Neill", "city": "東京"});
+        json!({"value": format!("\0{id}{value}")})
     };
     let configs = json!({"value.payload.validation": "true"});
     let topic = Records::create(cluster, "people", 1, configs);
@@ -277,7 +282,9 @@ fn many_unicode_patterns_fit_the_budget(cluster: &Cluster, api: &Api) {
         topic.write("none", records);
     }
     let peak_mib = peak_memory_mib(pid);
-    println!("400 schemas took the gateway from {before_mib:.0} to {peak_mib:.0} MiB");
+    report(&format!(
+        "400 schemas took the gateway from {before_mib:.0} to {peak_mib:.0} MiB"
+    ));
     assert!(peak_mib < f64::from(BUDGET_MIB), "{peak_mib} MiB");
 }
 
