@@ -13,6 +13,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::api_versions::VERSIONS;
+use crate::refusals::refusals_have_the_words_of_kafka_and_of_the_manual;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -78,6 +79,7 @@ fn kafkas_tools_rest_and_chronik_administer_a_cluster() {
     kafka_metadata_quorum_shows_the_controllers(&tools);
     kafka_topics_creates_describes_alters_and_deletes(&cluster, &tools);
     rest_errors_are_problem_details_and_the_api_describes_itself(&cluster);
+    refusals_have_the_words_of_kafka_and_of_the_manual(&cluster, &tools);
     cluster.assert_sound();
     chronik_administers_topics_over_rest(&mut cluster);
     cluster.assert_no_panic();

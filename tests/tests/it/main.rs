@@ -73,6 +73,7 @@ mod reassignment;
 mod record_age;
 mod record_batches;
 mod records;
+mod refusals;
 mod registry;
 mod released;
 mod scale;

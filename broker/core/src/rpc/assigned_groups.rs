@@ -83,13 +83,23 @@ impl AssignedGroups for AssignedGroupsService {
         let _span = start_server_span(&mut request, "broker.describe_assigned_group");
         let request = request.into_inner();
         let (kind, group) = (request.kind(), request.group.unwrap_or_default());
-        let (raft_group_id, id) = (group.raft_group_id, group.consumer_group);
+        let (raft_group_id, id) = (group.raft_group_id, group.consumer_group.clone());
         let describe = move |table: &GroupTable| table.assigned_group(&id, kind).map(group_to_wire);
         let described = async { self.coordinator(raft_group_id)?.read(describe).await? };
         Ok(Response::new(described.await.unwrap_or_else(|error| {
+            // These are Kafka's words, by which tools tell the two causes of GROUP_ID_NOT_FOUND apart.
+            let id = group.consumer_group;
+            let error_message = match (error, kind) {
+                (GroupError::UnknownGroup, _) => format!("Group {id} not found."),
+                (GroupError::WrongType(_), GroupKind::Share) => {
+                    format!("Group {id} is not a share group.")
+                }
+                (GroupError::WrongType(_), _) => format!("Group {id} is not a consumer group."),
+                _ => error.to_string(),
+            };
             v1::DescribeAssignedGroupResponse {
                 error: group_error_to_wire(error).into(),
-                error_message: error.to_string(),
+                error_message,
                 ..Default::default()
             }
         })))

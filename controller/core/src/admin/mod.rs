@@ -143,7 +143,9 @@ fn find_planned_topic<'a>(
     name: &str,
     topic_id: &[u8],
 ) -> Result<&'a Topic, AdminRefusal> {
-    let topic = image.topic_by_name(name).ok_or(TopicRefusal::Unknown)?;
+    let topic = image
+        .topic_by_name(name)
+        .ok_or_else(|| AdminRefusal::for_topic(name, TopicRefusal::Unknown))?;
     if !topic_id.is_empty() && topic_id != topic.topic_id.0.as_bytes() {
         return Err(AdminRefusal::new(v1::AdminError::Changed, TOPIC_REPLACED));
     }

@@ -43,7 +43,8 @@ pub struct AssignedGroup {
     /// What `GroupSubscriptions::subscriptions_hash` was when the epoch last rose.
     pub subscriptions_hash: u64,
     pub assignment_epoch: i32,
-    /// When the target assignment was computed, or 0 if it never was.
+    /// When the target assignment was computed, or 0 if it never was. For a consumer group without members, it is about
+    /// when the last one left.
     pub assignment_ms: i64,
     pub members: BTreeMap<String, AssignedGroupMember>,
     pub subscriptions: GroupSubscriptions,

@@ -177,7 +177,7 @@ fn failed_result(name: StrBytes, (code, message): AdminOutcome) -> CreatableTopi
     message!(CreatableTopicResult {
         name: name,
         error_code: code.code(),
-        error_message: message,
+        error_message: message.map(|own| code.with_standard_words(&own)),
         num_partitions: -1,
         replication_factor: -1,
     })

@@ -38,7 +38,7 @@ pub fn to_partition_response(
     }
     if error.is_error() && version >= ERROR_DETAILS_FROM {
         let message = Some(result.error_message).filter(|message| !message.is_empty());
-        response.error_message = message.map(StrBytes::from);
+        response.error_message = message.map(|own| error.with_standard_words(&own));
         let records = result.record_errors.into_iter().map(|record| {
             message!(BatchIndexAndErrorMessage {
                 batch_index: record.batch_index,
