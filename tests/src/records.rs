@@ -64,7 +64,8 @@ impl Records {
         let response = self
             .post(
                 "",
-                &json!({"records": records, "compression": compression, "timeout_ms": 60_000}),
+                &json!({"records": records, "compression": compression, "timeout_ms": 60_000,
+                    "key_format": "text", "value_format": "text"}),
             )
             .body;
         let results = response["results"]

@@ -26,15 +26,11 @@ async fn post(cluster: &Cluster, path: &str, body: Value) -> Value {
         "http://{}/v1/topics/t/{path}",
         cluster.gateway.rest_address.unwrap()
     );
-    http()
-        .post(url)
-        .json(&body)
-        .send()
-        .await
-        .unwrap()
-        .json()
-        .await
-        .unwrap()
+    let response = http().post(url).json(&body).send().await.unwrap();
+    let status = u64::from(response.status().as_u16());
+    let body: Value = response.json().await.unwrap();
+    assert_eq!(body["status"].as_u64().unwrap_or(200), status, "{body}");
+    body
 }
 
 /// The batches that the brokers have received.
@@ -88,6 +84,12 @@ async fn a_batch_is_sent_again_unchanged_and_stays_unknown_until_it_is_confirmed
         };
         let (response, ()) = tokio::join!(post(&cluster, "records", records), recovery);
         assert_eq!(response["results"][0]["outcome"], outcome, "{response}");
+        let status = match outcome {
+            "refused" => json!(400),
+            "unknown" => json!(504),
+            _ => Value::Null,
+        };
+        assert_eq!(response["status"], status, "{response}");
         assert_eq!(
             response["results"][0]["offset"].is_null(),
             outcome != "written"
@@ -121,7 +123,12 @@ async fn each_request_is_a_new_epoch_of_the_same_producer_and_has_its_own_outcom
     .await;
     cluster.brokers[0].set_mode(ProduceMode::Refuse(PartitionError::BatchTooLarge, None));
     let records = json!({"records": [{"partition": 0}, {"partition": 2}], "timeout_ms": 60_000});
-    let results = &post(&cluster, "records", records).await["results"];
+    let response = post(&cluster, "records", records).await;
+    assert_eq!(
+        response["status"], 500,
+        "a client must not repeat the request: {response}"
+    );
+    let results = &response["results"];
     assert_eq!(
         [&results[0]["outcome"], &results[1]["outcome"]],
         ["refused", "written"],
@@ -134,6 +141,19 @@ async fn each_request_is_a_new_epoch_of_the_same_producer_and_has_its_own_outcom
         (last.producer_id, last.base_sequence)
     );
     assert!(first.producer_epoch.0 < last.producer_epoch.0);
+}
+
+#[tokio::test]
+async fn a_write_that_no_leader_takes_may_be_repeated() {
+    let cluster = start().await;
+    cluster.brokers[0].set_mode(ProduceMode::Refuse(PartitionError::NotEnoughReplicas, None));
+    let records = json!({"records": [{"partition": 0}], "timeout_ms": 400});
+    // On a busy machine, the broker's refusal can come too late.
+    until("a certain refusal", async || {
+        let response = post(&cluster, "records", records.clone()).await;
+        response["status"] == 503 && response["results"][0]["outcome"] == "refused"
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::console::{node, run_steps, run_steps_with};
-use chronik_tests::ports::Ports;
 use chronik_tests::rest::Rest;
 use chronik_tests::wait::wait_for;
 use chronik_tests::{numbered, tools};
@@ -42,10 +41,12 @@ fn an_operator_finds_a_record_resets_a_group_and_sees_a_broker_return() {
 
 #[test]
 fn markup_stays_text_and_numbers_stay_exact() {
-    let mut ports = Ports::default();
-    let registry = format!("http://{}", ports.pick());
-    let options = Options::secure().with_setting("CHRONIK_GATEWAY_SCHEMA_REGISTRY__URL", registry);
+    // The built-in registry of another cluster is this one's outside registry.
+    let mut registry = Cluster::start_with("console-registry", Options::smallest());
+    let url = format!("{}/registry", registry.console_url());
+    let options = Options::secure().with_setting("CHRONIK_GATEWAY_SCHEMA_REGISTRY__URL", url);
     assert_steps_pass("fidelity", options);
+    registry.stop();
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! `chronik topic produce`, `consume` and `download`, checked against kcat.
 
 use std::collections::BTreeSet;
+use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
 use chronik_tests::cluster::{Cluster, Options};
@@ -40,6 +41,7 @@ fn records_are_written_searched_followed_exported_and_imported() {
     a_copy_equals_its_original(&cluster, &operator);
     filters_and_starts_select_records(&operator);
     a_failure_says_how_far_the_input_was_written(&cluster, &operator);
+    a_group_commits_only_what_its_pipe_has_read(&operator);
     a_group_with_members_is_refused(&cluster, &operator);
     kcats_export_is_imported_and_records_are_deleted(&cluster, &operator);
     a_tombstone_goes_where_librdkafka_has_put_its_key(&cluster, &operator);
@@ -177,6 +179,19 @@ fn filters_and_starts_select_records(operator: &Operator) {
     operator.assert_fails("topic consume absent", "absent");
 }
 
+fn a_group_commits_only_what_its_pipe_has_read(operator: &Operator) {
+    let line = "topic consume live --values --group piped";
+    let mut command = OwnChild::spawn(operator.command(line).stdout(Stdio::piped()));
+    // Like `head -1`, this reads all that is there, and uses one line.
+    let mut pipe = BufReader::new(command.0.stdout.take().expect("it is piped"));
+    let mut first = String::new();
+    pipe.read_line(&mut first).expect("the pipe is open");
+    drop(pipe);
+    assert!(command.wait(line, DEADLINE).success() && first == "one\n");
+    assert_eq!(text(operator, line), "one\ntwo\nthree\nfour\n");
+    assert_eq!(text(operator, line), "");
+}
+
 fn a_failure_says_how_far_the_input_was_written(cluster: &Cluster, operator: &Operator) {
     create(
         cluster,
@@ -243,7 +258,7 @@ fn kcats_export_is_imported_and_records_are_deleted(cluster: &Cluster, operator:
 fn a_tombstone_goes_where_librdkafka_has_put_its_key(cluster: &Cluster, operator: &Operator) {
     create(
         cluster,
-        &json!({"name": "keyed", "assignments": vec![[1]; 6]}),
+        &json!({"name": "keyed", "assignments": vec![[1]; 6], "configs": {"cleanup.policy": "compact"}}),
     );
     let kcat = Kcat::of(cluster, "keyed", DEADLINE);
     // Java's client puts each of these into another partition than librdkafka does.
@@ -259,12 +274,6 @@ fn a_tombstone_goes_where_librdkafka_has_put_its_key(cluster: &Cluster, operator
         |size| BTreeSet::from_iter(records.lines().filter_map(|line| line.strip_suffix(size)));
     assert_eq!(keys_with("|1").len(), 4, "{records}");
     assert_eq!(keys_with("|-1"), keys_with("|1"));
-    assert_eq!(
-        produce(operator, "keyed --key new --tombstone", "")
-            .lines()
-            .count(),
-        1
-    );
     let decoded = operator.run("topic produce keyed --key [1] --key-format json --tombstone");
     assert!(
         decoded.success && decoded.stderr.contains("the same bytes"),
@@ -332,10 +341,9 @@ fn records_need_no_controller(cluster: &mut Cluster) {
         "two\n"
     );
     assert!(text(&operator, "user whoami").contains("no controller has answered"));
-    let imported = operator.run("topic produce live --value old --time 30d");
-    assert!(
-        imported.success && imported.stderr.contains("retention cannot be read"),
-        "{imported:?}"
+    operator.assert_fails(
+        "topic produce small --value old --time 30d",
+        "--allow-expired",
     );
     cluster.start_service("controller-1");
     cluster.wait_until_ready("controller-1", DEADLINE);
@@ -343,8 +351,15 @@ fn records_need_no_controller(cluster: &mut Cluster) {
 
 /// On a secured cluster.
 pub fn acls_decide_with_the_users_own_login(cluster: &Cluster) {
-    create(cluster, &json!({"name": "payments", "assignments": [[1]]}));
-    produce(&Operator::of(cluster), "payments", "private-value\n");
+    create(
+        cluster,
+        &json!({"name": "payments", "assignments": [[1], [1]], "configs": {"cleanup.policy": "compact"}}),
+    );
+    produce(
+        &Operator::of(cluster),
+        "payments --key a",
+        "private-value\n",
+    );
     let login = cluster.create_user("billing", None);
     cluster.add_acl("--user billing --operation read --topic payments");
     Operator::of(cluster)
@@ -364,9 +379,7 @@ pub fn acls_decide_with_the_users_own_login(cluster: &Cluster) {
 
     cluster.add_acl("--user billing --operation write --topic payments");
     cluster.add_acl("--user billing --operation read --topic payments --deny");
-    let blind = billing.run("topic produce payments --key a --tombstone");
-    assert!(
-        blind.success && blind.stderr.contains("may have missed the key"),
-        "{blind:?}"
-    );
+    let blind = "topic produce payments --key a --tombstone";
+    billing.assert_fails(blind, "give its --partition, or --skip-key-search");
+    text(&billing, &format!("{blind} --skip-key-search"));
 }

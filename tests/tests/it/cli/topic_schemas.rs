@@ -2,6 +2,7 @@
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::operator::Operator;
+use chronik_tests::records::Records;
 use chronik_tests::terminal::Terminal;
 use chronik_tests::{project_root, tools};
 use serde_json::{Value, json};
@@ -12,7 +13,7 @@ const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","t
 const KEYS: &str = "syntax = \"proto3\"; message A { int32 a = 1; } message B { string b = 1; }";
 
 #[test]
-fn produce_asks_or_warns_before_it_leaves_a_schema_out() {
+fn produce_leaves_a_schema_out_only_if_told_to() {
     let mut cluster = start("cli-topic-schemas", Options::secure());
     let operator = Operator::of(&cluster);
     create(&cluster, &json!({"name": "orders", "partition_count": 1}));
@@ -23,7 +24,7 @@ fn produce_asks_or_warns_before_it_leaves_a_schema_out() {
     ] {
         operator.run_with(line, schema).output_of_success(line);
     }
-    scripts_keep_their_bytes_and_get_a_warning(&operator);
+    scripts_must_name_a_format(&operator);
     a_person_is_asked(&operator);
     a_binary_value_keeps_its_bytes_on_a_terminal(&cluster, &operator);
     samples_can_be_written(&cluster, &operator);
@@ -62,21 +63,30 @@ fn last_value(operator: &Operator) -> [Value; 2] {
     }
 }
 
-fn scripts_keep_their_bytes_and_get_a_warning(operator: &Operator) {
-    let warned = warnings(operator, "", "{\"id\":1}\n{\"id\":2}\n");
-    assert_eq!(warned.lines().count(), 1, "{warned}");
-    assert!(
-        warned.contains("avro schema orders-value, version 1"),
-        "{warned}"
-    );
+fn scripts_must_name_a_format(operator: &Operator) {
+    let input = "{\"id\":1}\n{\"id\":2}\n";
+    for (flags, input, advice) in [
+        (
+            "",
+            input,
+            "'orders-value', so its consumers may fail; set --value-format",
+        ),
+        (" --input json", r#"{"value":"1"}"#, "set --value-format"),
+        (
+            " --key a --value-format text --value 1",
+            "",
+            "'orders-key', so its consumers may fail; set --key-format",
+        ),
+    ] {
+        let refused = operator.run_with(&format!("topic produce orders{flags}"), input);
+        assert!(
+            !refused.success && refused.stderr.contains(advice),
+            "{refused:?}"
+        );
+    }
+    assert_eq!(text(operator, "topic consume orders --values"), "1\n");
+    assert_eq!(warnings(operator, "--value-format text", input), "");
     assert_eq!(last_value(operator), [json!(r#"{"id":2}"#), Value::Null]);
-    let warned = warnings(operator, "--input json", &last_line(operator));
-    assert!(warned.contains("--value-format registry"), "{warned}");
-    let warned = warnings(operator, "--key a --value-format text --value 1", "");
-    assert!(
-        warned.contains("orders-key") && !warned.contains("orders-value"),
-        "{warned}"
-    );
 
     assert_eq!(
         warnings(operator, "--value-format registry", r#"{"id":3}"#),
@@ -125,8 +135,16 @@ fn produce_does_not_take_a_failed_look_up_for_a_topic_without_a_schema() {
     let mut cluster = start("cli-schemas-unknown", options);
     let operator = Operator::of(&cluster);
     create(&cluster, &json!({"name": "orders", "partition_count": 1}));
-    let warned = warnings(&operator, "--value first", "");
-    assert!(warned.contains("cannot be looked up"), "{warned}");
+    let plain = json!({"records": [{"value": "lost"}]});
+    let refused = Records::of(&cluster, "orders", None).post("", &plain);
+    assert!(
+        refused.status == 503 && refused.body["detail"].to_string().contains("value_format"),
+        "{refused:?}"
+    );
+    assert_eq!(
+        warnings(&operator, "--value first --value-format text", ""),
+        ""
+    );
     let mut terminal = Terminal::run(operator.command("topic produce orders --value second"));
     terminal.wait_for("Write plain text?");
     terminal.press("\n");

@@ -83,18 +83,21 @@ fn what_retention_will_delete_is_named_first(cluster: &Cluster) {
         assert_eq!(topic["configs"]["retention.ms"], "604800000");
     }
     let export = "{\"timestamp_ms\":1000,\"value\":\"a\"}\n".repeat(3);
-    let notes = |flags: &str| {
-        let imported = operator.run_with(&format!("topic produce old {flags}"), &export);
-        assert!(imported.success, "{imported:?}");
-        imported.stderr
-    };
-    let warnings = notes("--input json");
+    let import =
+        |flags: &str| operator.run_with(&format!("topic produce old --input json{flags}"), &export);
+    let refused = import("");
+    let reports = [
+        "line 1: ",
+        "--now or --allow-expired",
+        "no record was acknowledged",
+    ];
     assert!(
-        warnings.contains("keeps records for 7 days") && warnings.contains("3 records are older"),
-        "{warnings}"
+        !refused.success && reports.iter().all(|text| refused.stderr.contains(text)),
+        "{refused:?}"
     );
-    assert!(notes("--value a --time 30d").contains("keeps records for 7 days"));
-    assert_eq!(notes("--input json --now"), "");
+    for flag in [" --now", " --allow-expired"] {
+        assert_eq!(import(flag).output_of_success(flag), "wrote 3 records\n");
+    }
 
     let (is_done, shown) = on_terminal(
         chronik(cluster, "topic alter-config old --set retention.ms=30"),

@@ -3,6 +3,7 @@
 mod access;
 mod reading;
 mod resend;
+mod rules;
 mod schemas;
 mod writing;
 
@@ -30,6 +31,11 @@ fn records_of_one_broker_are_written_and_read() {
     SharedCluster::new(Cluster::start_with("records", options))
         // First, because it counts all writes of the gateway.
         .run(writing::records_are_the_same_for_rest_and_for_kafka_clients)
+        .run(rules::a_range_of_time_applies_to_each_record)
+        .run(rules::a_tombstone_goes_to_each_partition_of_its_key)
+        .run(rules::expired_records_need_a_flag)
+        .run(rules::a_deletion_hits_only_the_topic_of_its_preview)
+        .run(rules::a_resend_skips_only_if_asked_to_and_reports_earlier_progress)
         .run(reading::only_committed_records_show_unless_asked_for)
         .run(reading::a_search_passes_compacted_and_deleted_offsets)
         .finish();

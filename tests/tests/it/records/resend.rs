@@ -72,14 +72,18 @@ fn dead_letters_go_back_once_as_originals_or_copies_with_the_callers_rights() {
     Records::create(&cluster, "jobs", 2, json!({})).write("none", &["x"; 4].map(job));
     let of_other = admin.chronik(&format!("{RESEND} --group other --yes"));
     assert_eq!(of_other["topics"], json!([]));
-    let finished = admin.run(&format!("{RESEND} --yes"));
+    admin.assert_fails(
+        &format!("{RESEND} --yes"),
+        "nothing was sent, because 2 letters cannot be",
+    );
+    let finished = admin.run(&format!("{RESEND} --yes --skip-unsendable"));
     let reports = [
         "jobs-1 at offset 2: the record is not older than the letter",
         "it lacks the headers of a dead letter",
         "sent 1 record back, and skipped 2 letters",
     ];
     let has_reports = reports.iter().all(|text| finished.stdout.contains(text));
-    assert!(has_reports && !finished.success, "{finished:?}");
+    assert!(has_reports && finished.success, "{finished:?}");
     assert_eq!(
         admin.chronik(&format!("{RESEND} --group g --yes"))["topics"],
         json!([])
@@ -127,7 +131,7 @@ fn no_content_stops_a_queue_and_no_aborted_or_unreadable_record_goes_back() {
     assert_eq!(kcat("dlq.jobs").read("-f %S,"), "-1,50000,7,9,");
 
     admin.chronik("topic delete-records jobs --all --yes");
-    let finished = admin.run(&format!("{RESEND} --yes"));
+    let finished = admin.run(&format!("{RESEND} --yes --skip-unsendable"));
     let reports = [
         "the letter has no copy",
         "its transaction is not known to be committed",

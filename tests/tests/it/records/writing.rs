@@ -117,10 +117,9 @@ fn bad_records_are_refused(topic: &Records) {
             cause,
         );
     }
-    let large = topic
-        .post("", &json!({"records": [{"value": "x".repeat(1_100_000)}]}))
-        .body;
-    assert_eq!(large["results"][0]["outcome"], "refused", "{large}");
+    let large = topic.post("", &json!({"records": [{"value": "x".repeat(1_100_000)}]}));
+    assert_problem(&large, 400, "no record was written");
+    assert_eq!(large.body["results"][0]["outcome"], "refused", "{large:?}");
 }
 
 fn keys_go_where_kafka_clients_send_them(cluster: &Cluster) {
