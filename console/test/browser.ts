@@ -103,7 +103,7 @@ export async function createTopic(
 export async function produce(name: string, records: Input<"POST /v1/topics/{name}/records">["body"]["records"]) {
   const { results } = await rest("POST /v1/topics/{name}/records", {
     path: { name },
-    body: { records, timeout_ms: 60_000 },
+    body: { records, timeout_ms: 60_000, key_format: "text", value_format: "text" },
   });
   assert.deepEqual(
     results.filter((result) => result.outcome !== "written"),

@@ -1,8 +1,6 @@
 // What users have written is shown as it is: markup, 64-bit numbers, binary and large records.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
-import { createServer } from "node:http";
 import { byId } from "../src/api/client";
 import {
   button,
@@ -29,6 +27,7 @@ import {
   tile,
   visit,
 } from "./browser";
+import { recordRuleSteps } from "./record-rules";
 
 const MARKUP = `"><img src=x><marquee>a/b?c#d%2F&amp;</marquee>`;
 const MAX = 2n ** 63n - 1n;
@@ -120,15 +119,17 @@ await step("search by key, header and time", async () => {
   await seesAsText(main.getByRole("alert"));
 });
 
-await step("an Avro record is encoded and decoded", async () => {
+await step("an Avro record is encoded and decoded with an outside registry", async () => {
   const schema = JSON.stringify({ type: "record", name: "Order", fields: [{ name: "id", type: "long" }] });
-  const { hostname, port } = new URL(process.env.CHRONIK_GATEWAY_SCHEMA_REGISTRY__URL ?? "");
-  const registry = createServer(({ url = "" }, response) => {
-    const version = { schema, id: 7, version: 1, subject: "samples-value" };
-    const missing = url.includes("samples-key") && { error_code: 40401 };
-    response.writeHead(missing ? 404 : 200).end(JSON.stringify(missing || (url.endsWith("/versions") ? [1] : version)));
-  });
-  await once(registry.listen(Number(port), hostname), "listening");
+  const registered = await fetch(
+    `${process.env.CHRONIK_GATEWAY_SCHEMA_REGISTRY__URL ?? ""}/subjects/samples-value/versions`,
+    {
+      method: "POST",
+      headers: { "Content-Type": "application/json" },
+      body: JSON.stringify({ schema }),
+    },
+  );
+  assert.equal(((await registered.json()) as { id: number }).id, 1);
   await visit("schemas");
   await sees("schema-registry.built-in");
   await visit("topics/samples?tab=schemas");
@@ -136,14 +137,35 @@ await step("an Avro record is encoded and decoded", async () => {
   await button("Produce with this schema").click();
   await submit("Produce", { Key: "encoded", Value: `{"id":${MAX}}` });
   await open("encoded");
-  await sees("avro schema 7", value);
+  await sees("avro schema 1", value);
   assert.equal(await value.locator("pre").textContent(), `{\n  "id": ${MAX}\n}`);
   await button("Hex", value).click();
-  await sees("00 00 00 00 07 fe ff ff ff ff ff ff ff ff 01", value);
-  await page.keyboard.press("Escape");
+  await sees("00 00 00 00 01 fe ff ff ff ff ff ff ff ff 01", value);
 });
 
+await step("a field is corrected in a copy of an Avro record", async () => {
+  await button("Produce a copy", dialog).click();
+  assert.equal(await field("Value").inputValue(), `{\n  "id": ${MAX}\n}`);
+  await submit("Produce", { Key: "unchanged" });
+  await sees(`{"id":${MAX}}`, row("unchanged"));
+  await open("encoded");
+  await button("Produce a copy", dialog).click();
+  await button("Add header", dialog).click();
+  await fill({ Key: "corrected", Value: '{"id":7}' });
+});
+
+await step("an untouched row writes no header", async () => {
+  await submit("Produce");
+  await sees('{"id":7}', row("corrected"));
+  const search = { path: { name: "samples" }, body: { key: "corrected" } };
+  const [found] = (await rest("POST /v1/topics/{name}/records/search", search)).records;
+  assert.deepEqual([found?.value?.schema?.id, found?.headers], [1, []]);
+});
+
+await recordRuleSteps();
+
 await step("configs and settings are exact", async () => {
+  await visit("topics/samples");
   await follow("Configs");
   await button("Edit", row(/^retention\.bytes/)).click();
   await fill({ Value: "1.5 GiB" });

@@ -1,6 +1,7 @@
 // A share group's dead-letter topic and delays. The letters of real consumers are in tests/tests/it/records/resend.rs.
 
 import assert from "node:assert/strict";
+import type { Route } from "playwright-core";
 import { byId } from "../src/api/client";
 import {
   button,
@@ -8,6 +9,8 @@ import {
   dialog,
   field,
   fill,
+  main,
+  page,
   produce,
   rest,
   row,
@@ -25,9 +28,13 @@ function letter(group: string, offset: number, value?: string) {
     partition: "0",
     offset: String(offset),
     group,
-    message: `reason ${offset}`,
+    message: `reason ${offset}: com.example.workers.UnsupportedFormatOfTheJobsAttachmentException`,
   });
-  return { value, headers: headers.map(([name, value]) => ({ name: `__dlq.errors.${name}`, value })) };
+  return {
+    key: value && "123e4567-e89b-12d3-a456-426614174000",
+    value,
+    headers: headers.map(([name, value]) => ({ name: `__dlq.errors.${name}`, value })),
+  };
 }
 
 export async function queueSteps() {
@@ -67,8 +74,9 @@ export async function queueSteps() {
   });
 
   await step("send dead letters back once", async () => {
-    await send("Send back");
-    await sees("Sent 2 records back, and skipped 1 letter.", dialog.getByRole("alert"));
+    await submit("Send 2 back and skip 1");
+    await sees("Sent 2 records back. Skipped 1 letter.", page.getByRole("status"));
+    await button("Send dead letters back").click();
     await button("Preview", dialog).click();
     await sees("There is nothing to send.", dialog);
     await button("Close", dialog).click();
@@ -77,9 +85,15 @@ export async function queueSteps() {
     assert.deepEqual([await row("paint").count(), await row("").count()], [2, 3]);
   });
 
-  await step("a dead-letter topic shows reasons, and sends the letters of all groups back", async () => {
+  await step("a dead-letter topic shows reasons and progress, and fits the window", async () => {
     await visit("topics/dlq.jobs");
-    await sees("reason 7", row("sand").locator("[data-title=Reason]"));
+    await sees(/sent or skipped.*reason 7/, row("sand").locator(".letter"));
+    await sees("waiting", row("others"));
+    const overflow = await main.locator(".table").evaluate((table) => table.scrollWidth - table.clientWidth);
+    assert.deepEqual([page.viewportSize()?.width, overflow], [1280, 0]);
+  });
+
+  await step("the letters of all groups go back, although a response is lost", async () => {
     await row("sand").getByRole("button").click();
     const name = dialog.getByText("__dlq.errors.partition");
     assert.equal(await name.evaluate((element) => element.getClientRects().length), 1);
@@ -87,7 +101,13 @@ export async function queueSteps() {
     await button("Send dead letters back").click();
     await send("Preview");
     await sees("Every group that reads jobs gets these records again.", dialog);
+    const loseResponse = (route: Route) => route.fetch().then(() => route.abort());
+    await page.route("**/records/dead-letters", loseResponse, { times: 1 });
+    await button("Send back", dialog).click();
+    await sees("It is unknown whether the request was carried out.", dialog.getByRole("alert"));
     await submit("Send back");
+    await sees("An earlier attempt had already sent 1 letter.", page.getByRole("status"));
+    await sees("sent or skipped", row("others"));
     await visit("topics/jobs");
     await row("paint").nth(2).waitFor();
     assert.equal(await row("").count(), 4);

@@ -8,7 +8,7 @@ import { replicaText, summaryText } from "../src/catch-up";
 import { canDelete, meaning, parseByteRate, plainValue } from "../src/config-values";
 import { bytes, count, parseIds, parseInteger, preciseTime, rate, visible } from "../src/format";
 import { draftOf, encode } from "../src/records/bytes";
-import { summaryOf } from "../src/records/export";
+import { exportMatches, summaryOf } from "../src/records/export";
 import { conditionOf } from "../src/records/fields";
 import { RECORDS_MAX, Search } from "../src/records/search";
 import { diff, withContext } from "../src/registry/diff";
@@ -164,13 +164,54 @@ void test("a search adds up what its steps have left out", async () => {
   };
   const search: Search = new Search(() => ({ from: "oldest", end_offset: 2000 }), step, 0);
   await search.run("searching");
-  assert.deepEqual([ends, search.value.undecodedCause], [[2000, undefined], "no schema"]);
-  assert.equal(
-    summaryOf(search.value),
-    "Exported 0 records. Left out: 1,000 offsets behind open transactions, 5 records that could not be decoded.",
-  );
+  assert.deepEqual([ends, search.value.undecoded, search.value.undecodedCause], [[2000, undefined], 5, "no schema"]);
   await search.run("following");
   assert.deepEqual(waiting, [[], [0], [0, 1], [1], []]);
+});
+
+void test("an export outlasts a failure, says what it lacks, and gives up without a file", async () => {
+  const record = { partition: 0, offset: 1, headers: [], header_count: 0, compression: "none", transactional: false };
+  const open = { partition: 0, start_offset: 10, waiting_offsets: 1000 };
+  const run = (responses: Partial<Api["FoundRecords"]>[]) => {
+    const counts = { scanned_records: 0, scanned_bytes: 0, remaining_offsets: 0 };
+    const stuck = { problems: [{ partition: 1, detail: "it has no leader", retried: true }] };
+    const step = () =>
+      Promise.resolve({
+        records: [],
+        problems: [],
+        cursor: "a",
+        done: false,
+        ...counts,
+        ...(responses.shift() ?? stuck),
+      });
+    const { signal } = new AbortController();
+    return exportMatches({ from: "newest" }, step, { signal, onProgress: () => undefined, pauseMs: 0 });
+  };
+  const { file, totals } = await run([
+    { records: [record], open_transactions: [open], undecoded_records: 2 },
+    { problems: [{ partition: 1, detail: "it has no leader", retried: true }] },
+    { records: [record], undecoded_records: 3, done: true },
+  ]);
+  assert.equal((await file.text()).split("\n").length, 3);
+  assert.equal(
+    summaryOf(totals),
+    "Exported 2 records. Left out: 1,000 offsets behind open transactions, 5 records that could not be decoded.",
+  );
+  await assert.rejects(run([{ records: [record] }]), /Partition 1: it has no leader/);
+});
+
+void test("a copy is edited as JSON only if the gateway would encode it as the original was", () => {
+  const formatOf = (format: string, head: string) =>
+    draftOf({
+      base64: btoa(head),
+      size_bytes: 6,
+      truncated: false,
+      schema: { id: 7, format, json: "{}", truncated: false },
+    }).format;
+  assert.equal(formatOf("avro", "\0\0\0\0\x07\x02"), "registry");
+  assert.equal(formatOf("protobuf", "\0\0\0\0\x07\0"), "registry");
+  assert.equal(formatOf("protobuf", "\0\0\0\0\x07\x02"), "hex");
+  assert.equal(formatOf("avro", "\x02"), "hex");
 });
 
 void test("a tree keeps numbers and repeated keys, and its leaves become conditions", () => {
