@@ -1,7 +1,7 @@
 // Saves all matches of a search as the lines that `chronik topic produce --input json` reads.
 //
-// Invariants: the file has whole records, and those of a partition in their order, or there is no file. The script holds
-// only one step's records, and hands their lines to the browser.
+// Invariants: the file has whole records, and those of a partition in their order, or there is no file. The script
+// holds only one step's records, and hands their lines to the browser.
 
 import { type Api, ApiError } from "../api/client";
 import { indent, stringify } from "../api/json";

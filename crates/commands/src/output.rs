@@ -27,8 +27,8 @@ pub fn write_chunk(bytes: &[u8]) -> anyhow::Result<bool> {
 
 /// Like `write_chunk`, but returns true only once the reader of a pipe has taken all of it.
 ///
-/// A program such as `head` reads more than it uses. So the last byte is held back until the rest is read: only a reader
-/// that has come back for more can take it.
+/// A program such as `head` reads more than it uses. So the last byte is held back until the rest is read: only a
+/// reader that has come back for more can take it.
 pub(crate) fn deliver_chunk(bytes: &[u8]) -> anyhow::Result<bool> {
     if bytes.is_empty() || !is_stdout_piped() {
         return write_chunk(bytes);

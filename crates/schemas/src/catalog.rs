@@ -61,6 +61,12 @@ pub trait SchemaCatalog: Send + Sync {
     /// The versions of a subject, in ascending order. Empty if there is no such subject.
     fn versions<'a>(&'a self, subject: &'a str) -> SchemaLookupFuture<'a, Vec<u32>>;
 
+    /// Whether the subject has a version. Writes of records ask this, so it may be answered from a local copy.
+    fn has_subject<'a>(&'a self, subject: &'a str) -> SchemaLookupFuture<'a, bool> {
+        let versions = self.versions(subject);
+        Box::pin(async move { Ok(!versions.await?.is_empty()) })
+    }
+
     /// The given version of a subject, or else its latest. `None` if there is none.
     fn version<'a>(
         &'a self,

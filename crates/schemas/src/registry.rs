@@ -96,6 +96,10 @@ impl CachedRegistry {
         with_fetch_timeout(self.catalog.versions(subject)).await
     }
 
+    pub async fn has_subject(&self, subject: &str) -> Result<bool> {
+        with_fetch_timeout(self.catalog.has_subject(subject)).await
+    }
+
     /// The given version of a subject, or else its latest. `None` if there is none.
     pub async fn version(
         &self,

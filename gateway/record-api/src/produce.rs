@@ -280,9 +280,9 @@ async fn check_topic_has_no_schema(
         SchemaPart::Value => &decoder.value_subject,
     };
     let part = part.name();
-    match registry.versions(subject).await {
-        Ok(versions) if versions.is_empty() => Ok(()),
-        Ok(_) => Err(ApiError::invalid_request(format!(
+    match registry.has_subject(subject).await {
+        Ok(false) => Ok(()),
+        Ok(true) => Err(ApiError::invalid_request(format!(
             "records[{index}]: the {part} has no schema id, but the topic has the subject '{subject}', so its \
              consumers may fail; set {part}_format to registry to encode JSON, or to text to write it as it is"
         ))),

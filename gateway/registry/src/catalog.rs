@@ -62,6 +62,22 @@ impl SchemaCatalog for BuiltInSchemaCatalog {
         })
     }
 
+    /// It uses the gateway's own copy, so that writes wait neither for a controller nor for the registry's leader.
+    fn has_subject<'a>(&'a self, subject: &'a str) -> SchemaLookupFuture<'a, bool> {
+        Box::pin(async move {
+            let store = self.store()?;
+            if !store.has_topic() {
+                return Ok(false);
+            }
+            let view = store.local_or_fresh_view(|_| true).await?;
+            Ok(view.query(|state| {
+                Ok(state
+                    .require_subject(subject, DeletedFilter::Hidden)
+                    .is_ok())
+            })?)
+        })
+    }
+
     fn version<'a>(
         &'a self,
         subject: &'a str,

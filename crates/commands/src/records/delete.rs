@@ -1,7 +1,7 @@
 //! `chronik topic delete-records`: deletes the oldest records of a topic.
 //!
-//! Invariant: it deletes exactly the offsets that it has shown, however many records are written meanwhile, and none of a
-//! later topic with the same name.
+//! Invariant: it deletes exactly the offsets that it has shown, however many records are written meanwhile, and none of
+//! a later topic with the same name.
 
 use anyhow::ensure;
 use chronik_rest_types::{DeletedRange, DeletedRecords, PartitionCut, RecordDeletion};

@@ -1,7 +1,7 @@
 //! One request's work: sends dead letters of one partition back, in their order, for a few seconds.
 //!
-//! Invariant: the progress passes a dead letter only when its record is committed, or when the request allows to skip it
-//! and the response reports that. An error of the whole request means that nothing was written.
+//! Invariant: the progress passes a dead letter only when its record is committed, or when the request allows to skip
+//! it and the response reports that. An error of the whole request means that nothing was written.
 
 use std::collections::HashMap;
 use std::ops::Range;

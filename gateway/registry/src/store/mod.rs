@@ -75,6 +75,11 @@ impl RegistryStore {
         (snapshot.is_loaded && snapshot.failure.is_none()).then(|| snapshot.clone())
     }
 
+    /// Whether the gateway's image has the registry's topic, without which there is no schema.
+    pub fn has_topic(&self) -> bool {
+        SchemasTopic::from_image(&self.gateway.image()).is_some()
+    }
+
     /// Catches up with the leader. If that is unreachable, the view is the last state.
     pub async fn fresh_or_stale_view(&self) -> Result<RegistryView> {
         let (snapshot, stale) = match self.linearizable_snapshot().await {
