@@ -21,8 +21,8 @@ host=$(rustc --print host-tuple)
 if [ -z "${CHRONIK_SYSTEM_GLIBC:-}" ]; then
     scripts/install-test-tools.sh glibc
     machine=$(uname -m)
-    export CC=${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}/glibc-$machine/bin/$machine-conda-linux-gnu-gcc
-    export "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$host")_LINKER=$CC"
+    compiler=${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}/glibc-$machine/bin/$machine-conda-linux-gnu-gcc
+    export "CC_${host//-/_}=$compiler" "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$host")_LINKER=$compiler"
 fi
 
 if [ "${1:-}" = iceberg ]; then
