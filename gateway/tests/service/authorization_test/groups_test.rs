@@ -97,7 +97,7 @@ async fn dead_letters_need_the_right_to_write_their_topic_and_copies_that_of_the
     assert!(cluster.take_reached().is_empty());
     assert_eq!(denial_of(DEAD_LETTER_TOPIC, "dlq.own").await, None);
 
-    // Copies that an administrator has switched on can stay or end, but cannot be redirected.
+    // Copies that an administrator has switched on can be ended, but neither redirected nor set again.
     let configs = [
         (DEAD_LETTER_TOPIC, "dlq.other"),
         (DEAD_LETTER_COPY_RECORD, "true"),
@@ -112,13 +112,14 @@ async fn dead_letters_need_the_right_to_write_their_topic_and_copies_that_of_the
         });
     });
     until("the gateway gets the configs", async || {
-        denial_of(DEAD_LETTER_TOPIC, "dlq.other").await.is_none()
+        denial_of(DEAD_LETTER_TOPIC, "dlq.own").await == Some(CLUSTER_DENIED)
     })
     .await;
     assert_eq!(
-        denial_of(DEAD_LETTER_TOPIC, "dlq.own").await,
+        denial_of(DEAD_LETTER_COPY_RECORD, "true").await,
         Some(CLUSTER_DENIED)
     );
+    assert_eq!(denial_of("share.delivery.count.limit", "3").await, None);
     assert_eq!(denial_of(DEAD_LETTER_TOPIC, "").await, None);
     assert_eq!(denial_of(DEAD_LETTER_COPY_RECORD, "false").await, None);
 

@@ -1,7 +1,8 @@
 //! Gives a group without an offset the log start of each partition whose retention waits for that group.
 //!
 //! Invariant: such a consumer never falls back to `auto.offset.reset`. With its default, it would start at the end, and
-//! its first commit would release all the records that were held for it.
+//! its first commit would release all the records that were held for it. A committed offset is returned as it is, even
+//! below the log start, because a consumer must be able to notice that it has lost records.
 
 use std::collections::BTreeMap;
 
