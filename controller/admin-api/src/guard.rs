@@ -22,7 +22,7 @@ use chronik_rest::{AuthRequirement, ForwardedRequest, bearer, peer_address, sess
 use chronik_security::secret::Secret;
 use chronik_security::user::UserRole;
 use chronik_service::http::RequestAdmission;
-use chronik_service::http_guard::{CrossSiteError, HttpGuard};
+use chronik_service::http_guard::{CrossSiteError, HttpGuard, PROBE_PATHS};
 use chronik_service::tls::warn_if_exposed;
 use chronik_types::resource_configs::ResourceKind;
 use tonic::Status;
@@ -125,7 +125,8 @@ impl AdminApiGuard {
         caller: &mut RestCaller,
     ) -> Result<(), GuardRefusal> {
         let headers = request.headers();
-        if request.extensions().get::<ForwardedRequest>().is_none() {
+        let is_probe = PROBE_PATHS.contains(&request.uri().path());
+        if !is_probe && request.extensions().get::<ForwardedRequest>().is_none() {
             self.port
                 .check_host_and_origin(headers)
                 .map_err(GuardRefusal::Site)?;

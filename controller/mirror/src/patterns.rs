@@ -67,6 +67,13 @@ impl NameFilter {
             && !self.excluded.matches(name)
     }
 
+    /// Whether every name that it can include is a known one. With a wildcard, there may always be another.
+    pub fn includes_only(&self, is_known: impl Fn(&str) -> bool) -> bool {
+        let mut names = self.included.has_exact_name.iter();
+        self.included.wildcards.is_empty()
+            && names.all(|name| is_known(name) || self.excluded.matches(name))
+    }
+
     /// Whether it may include a name that begins with `prefix`.
     pub fn may_include_prefix(&self, prefix: &str) -> bool {
         let mut later_names = self
@@ -170,6 +177,23 @@ mod tests {
             prefixes.map(|one| filter.may_include_prefix(one)),
             [true, true, false, true, true, false, false]
         );
+    }
+
+    #[test]
+    fn only_plain_names_can_all_be_known() {
+        let names = |all: &[&str]| Vec::from_iter(all.iter().map(ToString::to_string));
+        for (included, expected) in [
+            (&["a", "old"][..], true),
+            (&["a", "b"], false),
+            (&["a*"], false),
+        ] {
+            let filter = NameFilter::new(&names(included), &names(&["old"]));
+            assert_eq!(
+                filter.includes_only(|name| name == "a"),
+                expected,
+                "{included:?}"
+            );
+        }
     }
 
     #[test]

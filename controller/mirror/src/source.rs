@@ -26,7 +26,7 @@ const CLUSTER_ID_BYTES_MAX: usize = 256;
 /// Apache Kafka does not mark the last one as internal.
 const INTERNAL_TOPICS: [&str; 3] = [CONSUMER_OFFSETS, TRANSACTION_STATE, "__remote_log_metadata"];
 const GROUPS_HIDDEN: &str = "the source may hide groups, whose offsets would be lost: give the mirror's user DESCRIBE \
-                             on the source's cluster";
+                             on the source's cluster, or name each of the mirror's groups";
 
 /// High watermarks, by the source's topic ids.
 pub type SourceEndOffsets = BTreeMap<(TopicId, PartitionIndex), i64>;
@@ -153,11 +153,6 @@ impl SourceCluster {
         if self.mirror.groups.is_empty() {
             return Vec::new();
         }
-        match self.client.may_list_all_groups().await {
-            Ok(true) => {}
-            Ok(false) => findings.add(hidden_severity, "groups-hidden", GROUPS_HIDDEN, ""),
-            Err(error) => add_unlisted_groups(&error, findings),
-        }
         let filter = NameFilter::new(&self.mirror.groups, &self.mirror.exclude_groups);
         let calls = Vec::from_iter(
             metadata
@@ -179,6 +174,13 @@ impl SourceCluster {
                             .map(|one| (one.id.clone(), one)),
                     );
                 }
+                Err(error) => add_unlisted_groups(&error, findings),
+            }
+        }
+        if !filter.includes_only(|name| groups.contains_key(name)) {
+            match self.client.may_list_all_groups().await {
+                Ok(true) => {}
+                Ok(false) => findings.add(hidden_severity, "groups-hidden", GROUPS_HIDDEN, ""),
                 Err(error) => add_unlisted_groups(&error, findings),
             }
         }

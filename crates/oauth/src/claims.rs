@@ -50,7 +50,7 @@ pub(crate) fn check_token_purpose(
         return Err("the token is an ID token; send an access token".to_owned());
     }
     if is_id_token && !wants_id_tokens {
-        let why = "the token is an ID token; send an access token, or add 'id' to the provider's required-type";
+        let why = "the token is an ID token; send an access token, or set required-type to 'id,*'";
         return Err(why.to_owned());
     }
     types.push(if is_id_token { "id" } else { ANY_ACCESS_TYPE }.to_owned());

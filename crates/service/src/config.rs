@@ -146,7 +146,7 @@ crate::settings! {
         /// Most series of a metric that is labelled by topic or group. The largest stay, and a gauge counts the others.
         metrics_series_max: usize = 2_000;
         /// Host names that the HTTP port accepts, besides IP addresses, `localhost` and advertised names. A port beyond
-        /// loopback also accepts names without a dot, and those in `.internal` and `.local`.
+        /// loopback also accepts names without a dot, and those in `.internal`.
         http_hosts: Vec<String> = Vec::new();
     }
 }

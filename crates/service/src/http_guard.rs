@@ -22,12 +22,12 @@ use crate::tls::warn_if_exposed;
 
 /// The header `WWW-Authenticate` of every response with status 401.
 pub const BASIC_AUTH_CHALLENGE: &str = r#"Basic realm="Chronik", charset="UTF-8""#;
-/// The only paths that never need a password.
+/// The only paths that never need a password. They hold no data, so a health check may call them by any name.
 pub const PROBE_PATHS: [&str; 2] = ["/healthz", "/readyz"];
 /// In a list of hosts, this makes a port on loopback accept local names too.
 const LOCAL_NAMES: &str = "localnames.invalid";
-/// These top-level domains are reserved for private networks.
-const LOCAL_DOMAINS: [&str; 2] = ["internal", "local"];
+/// This top-level domain is reserved for private networks. `local` is too, but any neighbour can answer for it by mDNS.
+const LOCAL_DOMAIN: &str = "internal";
 const AUTHORIZATION_SIZE_MAX: usize = 4096;
 
 /// Why a request may come from a foreign web page. `setting` lists the accepted host names.
@@ -188,7 +188,7 @@ fn authorization_credentials<'a>(headers: &'a HeaderMap, scheme: &str) -> Option
 /// Public DNS has no such name, so no page on the internet can take one.
 fn is_local_name(name: &str) -> bool {
     name.rsplit_once('.')
-        .is_none_or(|(_, domain)| LOCAL_DOMAINS.contains(&domain))
+        .is_none_or(|(_, domain)| domain == LOCAL_DOMAIN)
 }
 
 fn host_names(addresses: &[String]) -> impl Iterator<Item = String> {
@@ -201,14 +201,14 @@ async fn guard_request(
     next: Next,
 ) -> Response {
     // No web page has the password, so Prometheus may use any name with it.
-    if guard.is_authorized_scraper(request.headers()) {
+    if PROBE_PATHS.contains(&request.uri().path()) || guard.is_authorized_scraper(request.headers())
+    {
         return next.run(request).await;
     }
     if let Err(why) = guard.check_host_and_origin(request.headers()) {
         return (StatusCode::FORBIDDEN, format!("{why}\n")).into_response();
     }
-    let is_open = !guard.requires_metrics_password() && !guard.closes_metrics;
-    if is_open || PROBE_PATHS.contains(&request.uri().path()) {
+    if !guard.requires_metrics_password() && !guard.closes_metrics {
         return next.run(request).await;
     }
     if !guard.requires_metrics_password() {

@@ -56,7 +56,7 @@ async fn web_pages_are_kept_out_and_an_open_port_warns() {
         (EVERYWHERE, "own.test", "events:80", "", 200),
         (EVERYWHERE, "", "my_events:80", "", 200),
         (EVERYWHERE, "", "host.docker.internal:80", "", 200),
-        (EVERYWHERE, "", "rest.data.svc.cluster.local.", "", 200),
+        (EVERYWHERE, "", "neighbour.local.", "", 403),
         (EVERYWHERE, "", "events", "http://events", 200),
         (EVERYWHERE, "", "events", "http://other", 403),
         (EVERYWHERE, "", "internal.page.test", "", 403),
@@ -145,7 +145,7 @@ async fn a_secured_service_gives_other_machines_no_metrics_without_a_password() 
     for (address, has_password, path, host, sent, expected) in [
         (EVERYWHERE, false, "/metrics", "", "", 403),
         (EVERYWHERE, false, "/metrics", "", "Bearer right", 403),
-        (EVERYWHERE, false, "/healthz", "", "", 200),
+        (EVERYWHERE, false, "/healthz", "any.test", "", 200),
         (LOOPBACK, false, "/metrics", "", "", 200),
         (EVERYWHERE, true, "/metrics", "", "", 401),
         (

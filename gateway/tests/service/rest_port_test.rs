@@ -51,7 +51,7 @@ async fn only_pages_of_the_port_itself_get_through() {
         .header("origin", "http://gateway.test:1");
     check(own, 503, "nothing was changed").await;
     check(
-        request(&cluster.gateway, Method::GET, "/healthz"),
+        request(&cluster.gateway, Method::GET, "/healthz").header("host", "balancer.test"),
         200,
         "ok",
     )

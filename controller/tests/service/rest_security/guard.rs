@@ -211,6 +211,10 @@ async fn a_web_page_cannot_use_an_open_port() {
             assert_eq!(reply.text.contains("security.rest-hosts"), status == 403);
         }
     }
+    let probe = open
+        .send("GET /healthz", "Host: balancer.test\r\n", "")
+        .await;
+    assert_eq!(probe.status, 200);
     // A login that was not checked is not believed.
     let identity = open.as_user("admin", "GET /v1/whoami").await.body;
     let cluster = open.as_user("admin", "GET /v1/cluster").await.body;

@@ -154,12 +154,11 @@ fn refuse_placeholders(all: &BTreeMap<String, String>) -> Result<(), String> {
             .split(',')
             .map(|name| format!("${{{}:", name.trim())),
     );
-    // The passwords of key stores are never used.
+    // Elsewhere, a placeholder is not used, or fails as the name of a file.
     let has_placeholder = |(key, value): &(&String, &String)| {
-        is_login_key(key)
-            && !key.ends_with("store.password")
-            && !key.ends_with("key.password")
-            && starts.iter().any(|start| value.contains(start))
+        let is_sent =
+            key.as_str() == "sasl.jaas.config" || key.starts_with("sasl.oauthbearer.client.");
+        is_sent && starts.iter().any(|start| value.contains(start))
     };
     match all.iter().find(has_placeholder) {
         Some((key, _)) => Err(format!(
@@ -416,6 +415,8 @@ mod tests {
             );
         }
         assert_eq!(read(placeholder).1.unwrap(), "${file:/secret:password}");
+        let unused = "config.providers=env\nssl.truststore.password=${env:P}\nsasl.kerberos.service.name=${env:N}";
+        assert_eq!(read(unused).1, None);
     }
 
     #[test]

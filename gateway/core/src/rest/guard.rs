@@ -91,12 +91,15 @@ impl GatewayRestGuard {
     async fn check_and_authenticate(
         &self,
         need: AuthRequirement,
+        path: &str,
         headers: &HeaderMap,
         caller: &mut RestCaller,
     ) -> Result<(), ApiError> {
-        self.port
-            .check_host_and_origin(headers)
-            .map_err(|why| ApiError::forbidden(why.to_string()))?;
+        if !PROBE_PATHS.contains(&path) {
+            self.port
+                .check_host_and_origin(headers)
+                .map_err(|why| ApiError::forbidden(why.to_string()))?;
+        }
         if need == AuthRequirement::Nothing {
             return Ok(());
         }
@@ -183,11 +186,11 @@ pub async fn admit_request(
     );
     let mut line = AuditLine::new(&guard.services.audit, caller, &request, route, need);
     if let Err(error) = guard
-        .check_and_authenticate(need, request.headers(), &mut line.caller)
+        .check_and_authenticate(need, path, request.headers(), &mut line.caller)
         .await
     {
         line.record_refusal(&error);
-        return guard.refusal_response(request.uri().path(), error);
+        return guard.refusal_response(path, error);
     }
     if let Some(visit) = request.extensions().get::<RequestAdmission>()
         && !is_open
