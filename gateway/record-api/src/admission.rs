@@ -30,6 +30,8 @@ const THREADS: usize = 2;
 /// Most requests that hold records at a time. A search that waits for new records does not count.
 const READS_MAX: usize = 8;
 const WRITES_MAX: usize = 4;
+/// A search for the keys of tombstones can take seconds, so it gets only some of the permits for writes.
+const KEY_SEARCHES_MAX: usize = WRITES_MAX / 2;
 /// One at a time, so that a second run sees the progress of the first.
 const RESENDS_MAX: usize = 1;
 const PERMIT_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -43,6 +45,7 @@ pub struct RecordRouteState {
     threads: Arc<Semaphore>,
     pub reads: Arc<Semaphore>,
     pub writes: Arc<Semaphore>,
+    pub key_searches: Semaphore,
     pub resends: Arc<Semaphore>,
 }
 
@@ -70,6 +73,7 @@ impl RecordRouteState {
             threads,
             reads,
             writes,
+            key_searches: Semaphore::new(KEY_SEARCHES_MAX),
             resends,
         }
     }

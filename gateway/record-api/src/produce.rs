@@ -29,7 +29,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::admission::{AdmittedRequest, RecordRouteState, acquire_permit, over_quota_error};
 use crate::batches::{EncodedBatches, EncodedRecord, encode_records};
-use crate::encoding::ResolvedFormat;
+use crate::encoding::{ResolvedFormat, registry_error};
 use crate::key_search::{KEY_SEARCH_ADVICE, KeyPartitions, find_key_partitions};
 use crate::partial_failure::respond_with_results;
 use crate::preview::COMPRESSIONS;
@@ -262,6 +262,12 @@ async fn locate_tombstone_keys(
         error
     })?;
     reading.check_topic_id(Some(&admitted.topic.topic_id.0.to_string()))?;
+    // To wait here would keep the request's permit from other writes.
+    let _permit = admitted.shared.key_searches.try_acquire().map_err(|_| {
+        ApiError::unavailable(
+            "this gateway is busy searching for the keys of other tombstones; try again",
+        )
+    })?;
     find_key_partitions(&reading, keys, deadline).await
 }
 
@@ -286,10 +292,15 @@ async fn check_topic_has_no_schema(
             "records[{index}]: the {part} has no schema id, but the topic has the subject '{subject}', so its \
              consumers may fail; set {part}_format to registry to encode JSON, or to text to write it as it is"
         ))),
-        Err(error) => Err(ApiError::unavailable(format!(
-            "it is unknown whether the topic's {part}s have a schema: {error}; set {part}_format to text to write \
-             them as they are"
-        ))),
+        Err(cause) => {
+            let mut error = registry_error(cause);
+            error.0.detail = format!(
+                "it is unknown whether the topic's {part}s have a schema: {}; set {part}_format to text to write \
+                 them as they are",
+                error.0.detail
+            );
+            Err(error)
+        }
     }
 }
 

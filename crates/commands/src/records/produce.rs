@@ -48,7 +48,7 @@ const FLAGS_OF_FIELDS: [(&str, &str); 6] = [
     ),
     ("give the tombstone's partition", "give its --partition"),
     ("set skip_key_search", "--skip-key-search"),
-    ("timeout_ms", "--timeout-ms"),
+    ("half of timeout_ms", "half of --timeout-ms"),
     ("set key_format", "set --key-format"),
     ("set value_format", "set --value-format"),
 ];
@@ -179,6 +179,8 @@ struct RecordWriter<'a> {
     /// Whether each record gets a line of output.
     lists_records: bool,
     written_count: usize,
+    /// Tombstones whose keys the topic does not have.
+    unmatched_count: usize,
     seconds_timestamps: SecondsTimestampCounter,
 }
 
@@ -211,6 +213,7 @@ impl ProduceArgs {
             client,
             lists_records: is_one || is_typed || self.access.output == OutputFormat::Json,
             written_count: 0,
+            unmatched_count: 0,
             seconds_timestamps: SecondsTimestampCounter::default(),
         };
         if is_one {
@@ -219,7 +222,9 @@ impl ProduceArgs {
                 Some(bytes) => encode_for_format(self.formats.effective_value_format(), bytes)?,
                 None => (self.value.clone(), None),
             };
-            return writer.write_one(record).await;
+            writer.write_one(record).await?;
+            writer.note_unmatched_tombstones();
+            return Ok(());
         }
         let input = text_file::open(&self.file)
             .with_context(|| format!("cannot read {}", self.file.display()))?;
@@ -251,6 +256,7 @@ impl ProduceArgs {
         if let Some(warning) = writer.seconds_timestamps.warning() {
             output::note(&warning);
         }
+        writer.note_unmatched_tombstones();
         outcome?;
         if !writer.lists_records {
             output::print_line(&format!(
@@ -369,6 +375,16 @@ impl RecordWriter<'_> {
         match self.send(vec![(1, record)], &mut Vec::new()).await? {
             Some((_, error)) => Err(error),
             None => Ok(()),
+        }
+    }
+
+    fn note_unmatched_tombstones(&self) {
+        if self.unmatched_count > 0 {
+            output::note(&format!(
+                "{} deleted nothing, because no value has a key with the same bytes. A key that has a schema can have \
+                 other bytes: take it from `chronik topic consume --key-format hex`, and give it in that format.",
+                count_with_noun(self.unmatched_count, "tombstone")
+            ));
         }
     }
 
@@ -499,11 +515,7 @@ impl RecordWriter<'_> {
                 ExtensibleEnum::Known(ProduceOutcome::Written) => {
                     self.written_count += 1;
                     written.push(record.0);
-                    if result.key_not_found && self.flags.tombstone {
-                        output::note(
-                            "the tombstone deletes nothing: no value has a key with the same bytes",
-                        );
-                    }
+                    self.unmatched_count += usize::from(result.key_not_found);
                     listed.extend(
                         self.lists_records
                             .then(|| self.render_receipt(record.0, &result)),
