@@ -34,7 +34,10 @@ impl RecoveryPoint {
 
     /// The offset at which a group continues, if that is not the committed one.
     pub fn rewound_offset(self, committed: &OffsetCommitValue) -> Option<i64> {
-        let is_earlier = committed.recovery_epoch < Some(self.leader_epoch);
+        // A consumer that kept running commits its old position again, with the epoch of a lost record. Some clients
+        // send 0 for an unknown epoch.
+        let is_earlier = committed.recovery_epoch < Some(self.leader_epoch)
+            || (1..=self.leader_epoch).contains(&committed.leader_epoch);
         (is_earlier && committed.offset > self.end_offset).then_some(self.end_offset)
     }
 

@@ -70,6 +70,18 @@ impl S3Backend {
     fn encryption(&self) -> Option<ServerSideEncryption> {
         self.config.encryption.as_deref().map(Into::into)
     }
+
+    /// The response to a write names the lifecycle rule that will delete the object, so no disk may give up its records
+    /// for it. This needs no right to read the rules, and also finds one that is added later. The object exists all the
+    /// same, as after a lost response.
+    fn check_expiration(&self, expiration: Option<&str>) -> Result<(), TierError> {
+        if expiration.is_none_or(str::is_empty) || self.config.allow_expiring_objects {
+            return Ok(());
+        }
+        Err(TierError::Unfit(
+            "deletes objects by a lifecycle rule: remove that rule, or set bucket.allow-expiring-objects",
+        ))
+    }
 }
 
 async fn connect(config: &BucketConfig) -> Client {
@@ -176,7 +188,7 @@ impl BucketBackend for S3Backend {
                 .body(bytes.into());
             let response = request.customize().disable_payload_signing().send().await;
             let response = response.map_err(|error| to_upload_error(&key, &error, checksum))?;
-            require_no_expiration(response.expiration())?;
+            self.check_expiration(response.expiration())?;
             Ok(response.e_tag.unwrap_or_default())
         })
     }
@@ -370,7 +382,7 @@ impl BucketBackend for S3Backend {
                 .send()
                 .await;
             let response = response.map_err(|error| to_tier_error(&upload.key, &error))?;
-            require_no_expiration(response.expiration())
+            self.check_expiration(response.expiration())
         })
     }
 
@@ -419,17 +431,6 @@ impl BucketBackend for S3Backend {
                 .filter(|(upload, _)| upload.key.starts_with(&prefix))
                 .collect())
         })
-    }
-}
-
-/// The response to a write names the lifecycle rule that will delete the object. Such an object is no copy that a disk
-/// could give its records up for. This needs no right to read the rules, and also finds one that is added later.
-fn require_no_expiration(expiration: Option<&str>) -> Result<(), TierError> {
-    match expiration {
-        Some(rule) if !rule.is_empty() => Err(TierError::Unfit(
-            "deletes objects by a lifecycle rule: remove that rule",
-        )),
-        _ => Ok(()),
     }
 }
 

@@ -67,6 +67,25 @@ fn a_group_beyond_the_lost_offset_continues_there_until_it_commits_again() {
 }
 
 #[test]
+fn a_running_consumer_that_commits_its_old_position_again_is_rewound() {
+    let mut c = Coordinator::new();
+    recover(&mut c, 10, 5, true);
+    for (leader_epoch, expected) in [(3, 5), (11, 7), (0, 7)] {
+        let commit = OffsetCommit {
+            topic: "t".to_owned(),
+            topic_id: topic_id("t").0,
+            partition: 0,
+            offset: 7,
+            leader_epoch,
+            metadata: String::new(),
+        };
+        c.run(|table, step| table.commit(step, "g", &outside(), vec![commit], None))
+            .unwrap();
+        assert_eq!(offsets(&c), [expected], "epoch {leader_epoch}");
+    }
+}
+
+#[test]
 fn a_recovery_of_the_previous_release_rewinds_nothing_and_adds_no_field() {
     let mut c = Coordinator::new();
     recover(&mut c, 10, 5, false);
