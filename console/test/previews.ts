@@ -26,7 +26,7 @@ export async function previewSteps() {
     await rest("PATCH /v1/topics/{name}/configs", { path, body: { configs: { "retention.ms": "-1" } } });
     await fill({ Value: "2h" });
     await send("Save");
-    await sees("retention.ms is now '-1'", alert);
+    await sees(/retention\.ms is now '-1'.*open it again/, alert);
   });
 
   await step("a later topic of the same name is not deleted", async () => {

@@ -1,7 +1,7 @@
 // The configs in force for a topic, with its own first. Values stay text, so none is rounded.
 
 import { useState } from "preact/hooks";
-import { type Api, call } from "../api/client";
+import { type Api, call, messageOf } from "../api/client";
 import { usePoll } from "../api/poll";
 import { canDelete, meaning, plainValue } from "../config-values";
 import { useParams } from "../router";
@@ -20,9 +20,15 @@ interface ShownTopic {
 }
 
 /** The route refuses the change unless the topic and the old value are those that the dialog shows. */
-function change({ name, topic_id }: ShownTopic, config: Config, value: string | null) {
+async function change({ name, topic_id }: ShownTopic, config: Config, value: string | null) {
   const body = { configs: { [config.name]: value }, expected: { [config.name]: config.value } };
-  return call("PATCH /v1/topics/{name}/configs", { path: { name }, query: { topic_id: topic_id ?? undefined }, body });
+  try {
+    await call("PATCH /v1/topics/{name}/configs", { path: { name }, query: { topic_id: topic_id ?? undefined }, body });
+  } catch (error) {
+    const why = messageOf(error);
+    if (!why.includes("the request expects")) throw error;
+    throw new Error(`${why}. It was changed elsewhere: close this dialog, and open it again.`, { cause: error });
+  }
 }
 
 function hintOf(name: string, typed: string) {

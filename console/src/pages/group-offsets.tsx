@@ -91,7 +91,8 @@ function StoreOffsets(
       topic,
       topic_id,
       partition,
-      old_offset: old_offset ?? -1,
+      // A controller that names no topic id would refuse this field.
+      old_offset: topic_id ? (old_offset ?? -1) : undefined,
       offset: new_offset,
     }));
     await confirm(send({ offsets }));

@@ -46,7 +46,9 @@ export function PartitionsDialog(
 type Movable = Pick<Api["PartitionOfTopic"], "topic" | "topic_id" | "partition" | "replicas" | "target">;
 
 export function MoveButton({ topic, topic_id, partition, replicas, target }: Movable) {
-  const planned_from = target ?? replicas;
+  const present = target ?? replicas;
+  // A controller that names no topic id would refuse this field.
+  const planned_from = topic_id ? present : undefined;
   const action = async (values: Values) => {
     const partitions = [{ topic, topic_id, partition, planned_from, replicas: parseIds(values("replicas")) }];
     await call("POST /v1/reassignments", { body: { partitions } });
@@ -59,7 +61,7 @@ export function MoveButton({ topic, topic_id, partition, replicas, target }: Mov
         <Field
           label="Brokers"
           name="replicas"
-          defaultValue={planned_from.join(", ")}
+          defaultValue={present.join(", ")}
           hint="The first is the preferred leader. The move excludes the topic from balancing."
           required
         />
@@ -75,13 +77,13 @@ const PLAN: Column<Api["RebalanceMove"]>[] = [
 ];
 
 /** Requests the moves of a preview and no others. Fails unless all are accepted. */
-async function startMoves(plan: Api["RebalanceMove"][]) {
+async function startMoves(plan: Api["RebalanceMove"][], include_excluded?: true) {
   const all = plan.map(({ from, to, ...partition }) => ({ ...partition, planned_from: from, replicas: to }));
   let accepted = 0;
   const shortfall = (why: string) => new Error(`Requested ${accepted} of ${plural(all.length, "move")}. ${why}`);
   try {
     for (let at = 0; at < all.length; at += MOVES_PER_REQUEST) {
-      const body = { dry_run: false, moves: all.slice(at, at + MOVES_PER_REQUEST) };
+      const body = { dry_run: false, include_excluded, moves: all.slice(at, at + MOVES_PER_REQUEST) };
       accepted += (await call("POST /v1/rebalance", { body })).moves.length;
     }
   } catch (error) {
@@ -95,9 +97,9 @@ async function startMoves(plan: Api["RebalanceMove"][]) {
 export function Rebalance() {
   const { preview, load, onInput } = usePreview<Api["Rebalance"]>();
   const action = (values: Values) => {
-    if (preview) return startMoves(preview.moves).finally(onInput);
-    const body = { dry_run: true, include_excluded: Boolean(values("excluded")) };
-    return load(call("POST /v1/rebalance", { body }));
+    const include_excluded = values("excluded") ? true : undefined;
+    if (preview) return startMoves(preview.moves, include_excluded).finally(onInput);
+    return load(call("POST /v1/rebalance", { body: { dry_run: true, include_excluded } }));
   };
   const spared = preview?.excluded_topic_count;
   return (

@@ -125,7 +125,7 @@ function followerLag({ replicas }: Api["PartitionOffsets"]) {
   return count(lags.reduce((most, lag) => (most == null || lag == null ? null : lag > most ? lag : most), 0));
 }
 
-export function TopicPartitions({ name, topicId }: { name: string; topicId?: string }) {
+export function TopicPartitions({ name }: { name: string }) {
   const pages = usePages();
   const polled = usePoll("GET /v1/topics/{name}/offsets", { path: { name }, query: pages.query });
   const buttons = ({ partition, replicas, target }: Api["PartitionOffsets"]) => (
@@ -135,7 +135,13 @@ export function TopicPartitions({ name, topicId }: { name: string; topicId?: str
           <Table columns={REPLICAS} rows={replicas} />
         </Dialog>
       </Opens>
-      <MoveButton topic={name} topic_id={topicId} partition={partition} replicas={idsOf(replicas)} target={target} />
+      <MoveButton
+        topic={name}
+        topic_id={polled.data?.topic_id}
+        partition={partition}
+        replicas={idsOf(replicas)}
+        target={target}
+      />
     </>
   );
   const columns: Column<Api["PartitionOffsets"]>[] = [

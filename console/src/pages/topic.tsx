@@ -100,7 +100,7 @@ export function Topic({ id }: { id: string }) {
       <Tabs
         views={{
           Records: <Records topic={id} stats={topic} />,
-          Partitions: <TopicPartitions name={id} topicId={topic?.topic_id} />,
+          Partitions: <TopicPartitions name={id} />,
           Groups: <GroupList topic={id} />,
           ...(!(topic && isInternal(topic)) && { Schemas: <Schemas topic={id} /> }),
           Configs: <Configs name={id} />,

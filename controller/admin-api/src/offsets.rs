@@ -41,6 +41,7 @@ pub async fn list_offsets(
     let offline = api.controller.metrics().offline_partitions();
     Ok(Json(dto::TopicOffsets {
         topic: name,
+        topic_id: Some(topic.topic_id.0),
         partitions: page
             .items
             .iter()

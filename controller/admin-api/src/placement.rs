@@ -228,7 +228,10 @@ pub async fn rebalance(
     let (mut moves, excluded_topic_count) = match body.moves {
         Some(moves) => {
             let moves = moves.into_iter().map(previewed_move);
-            (moves.collect::<Result<Vec<_>, _>>()?, 0)
+            let mut moves = moves.collect::<Result<Vec<_>, _>>()?;
+            let image = fetch_latest_image(&api).await?;
+            moves.retain(|one| body.include_excluded || !copies_excluded_topic(&image, one));
+            (moves, 0)
         }
         None => plan_moves(&api, body.include_excluded).await?,
     };
@@ -275,6 +278,13 @@ async fn plan_moves(
         .count();
     let moves = api.run_slow_work(move || plan_rebalance(&image, &conditions));
     Ok((moves.await?, spared_count))
+}
+
+/// The topic may have been excluded since the preview. A new order is still allowed, as `leader.racks` may need it.
+fn copies_excluded_topic(image: &ClusterImage, one: &dto::RebalanceMove) -> bool {
+    let topic = image.topic_by_name(&one.topic);
+    topic.is_some_and(|topic| image.facts.excluded_topics.contains(&topic.topic_id))
+        && one.to.iter().any(|id| !one.from.contains(id))
 }
 
 fn previewed_move(one: dto::NewReassignment) -> Result<dto::RebalanceMove, ApiError> {

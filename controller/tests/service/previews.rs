@@ -120,7 +120,10 @@ async fn a_rebalance_spares_excluded_topics_and_makes_only_the_moves_of_its_prev
                 "planned_from": one["from"], "replicas": one["to"],
             })
         });
-        let request = json!({"dry_run": false, "moves": Vec::from_iter(moves)});
+        let mut request = json!({"dry_run": false, "moves": Vec::from_iter(moves)});
+        let spared = send(router, Method::POST, REBALANCE, request.clone()).await;
+        assert_eq!(spared["moves"], json!([]), "the topic is excluded");
+        request["include_excluded"] = json!(true);
         let done = send(router, Method::POST, REBALANCE, request.clone()).await;
         assert_eq!(done["moves"], preview["moves"]);
         let running = running_moves(router).await;

@@ -8,6 +8,9 @@ use crate::CatchUp;
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct TopicOffsets {
     pub topic: String,
+    /// For a change that is planned on this response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic_id: Option<uuid::Uuid>,
     pub partitions: Vec<PartitionOffsets>,
     /// `page_token` for the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]

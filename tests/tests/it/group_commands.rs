@@ -163,6 +163,7 @@ fn partitions_are_filtered(operator: &Operator) {
 
 fn assert_protected(operator: &Operator, group: &str) {
     for command in [
+        "reset --topic work --to-latest --execute",
         "reset --topic work --to-latest --execute --yes",
         "delete --yes",
         "delete-offsets --topic work --yes",

@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use chronik_rest_types::{
     NewGroupOffset, NewOffsetReset, OffsetReset, ResetPartition, TopicSelection,
 };
@@ -95,6 +95,11 @@ impl ResetOffsetsArgs {
         if self.execute && !self.consent.yes {
             request.dry_run = true;
             let preview = self.send(&request).await?;
+            ensure!(
+                preview.member_count == 0,
+                "group '{}' has members: stop them first",
+                output::escaped(&self.group)
+            );
             render_table(COLUMNS, &preview.partitions)
                 .lines()
                 .for_each(output::note);

@@ -227,7 +227,7 @@ fn add_planned_state(moves: &mut [NewReassignment], current: &CurrentPartitions)
                 .target
                 .as_ref()
                 .unwrap_or(&now.partition.replicas);
-            one.topic_id = now.topic_id;
+            one.topic_id = one.topic_id.or(now.topic_id);
             one.planned_from = Some(planned.clone());
         }
     }

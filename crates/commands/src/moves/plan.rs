@@ -7,6 +7,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use chronik_rest_types::NewReassignment;
+use chronik_types::id::TopicId;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -39,8 +40,7 @@ struct ReassignmentPlanEntry {
     log_dirs: Option<Vec<String>>,
     #[serde(default, rename = "from")]
     _from: IgnoredAny,
-    #[serde(default, rename = "topic_id")]
-    _topic_id: IgnoredAny,
+    topic_id: Option<TopicId>,
 }
 
 pub fn read(path: &Path) -> anyhow::Result<Vec<NewReassignment>> {
@@ -62,6 +62,7 @@ fn parse(text: &str) -> anyhow::Result<Vec<NewReassignment>> {
             partition,
             replicas,
             log_dirs,
+            topic_id,
             ..
         } = entry;
         ensure!(
@@ -77,7 +78,8 @@ fn parse(text: &str) -> anyhow::Result<Vec<NewReassignment>> {
             topic,
             partition,
             replicas,
-            ..Default::default()
+            topic_id: topic_id.map(|id| id.0),
+            planned_from: None,
         })
     });
     checked.collect()
@@ -122,11 +124,14 @@ mod tests {
     #[test]
     fn plans_are_read_as_tools_and_editors_save_them() {
         let rebalance = r#"{"executed":false,"excluded_topic_count":0,
-            "moves":[{"topic":"t","topic_id":"x","partition":0,"from":[1,2],"to":[2,1]}]}"#;
+            "moves":[{"topic":"t","partition":0,"from":[1,2],"to":[2,1]}]}"#;
         let windows = format!("\u{feff}{}", SAVED.replace('\n', "\r\n"));
         for text in [KAFKA, SAVED, rebalance, &windows] {
             assert_eq!(read_bytes(text.as_bytes()).unwrap(), SAVED);
         }
+        let id = r#""topic_id":"00000000-0000-0000-0000-000000000007""#;
+        let with_id = rebalance.replace(r#""from""#, &format!(r#"{id},"from""#));
+        assert!(read_bytes(with_id.as_bytes()).unwrap().contains(id));
         assert!(read_bytes(b"\xff\xfe{\0").unwrap_err().contains("UTF-16"));
     }
 
