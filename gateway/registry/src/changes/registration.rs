@@ -100,11 +100,14 @@ impl SchemaRegistration {
                 false => format!("an id needs the mode IMPORT, which '{subject}' is not in"),
             }));
         }
-        let CompatibilityReport { reasons, warnings } =
-            self.check_compatibility(state, &candidate, None)?;
-        if !reasons.is_empty() && !self.is_unchecked {
-            return Err(RegistryError::Incompatible(subject.to_string(), reasons));
+        let parsed = self.parse_strictly(state, &candidate)?;
+        if !self.is_unchecked {
+            let reasons = compatibility::find_incompatibilities(state, subject, &parsed, None);
+            if !reasons.is_empty() {
+                return Err(RegistryError::Incompatible(subject.to_string(), reasons));
+            }
         }
+        let warnings = parsed.warnings();
         let version = next_version(state, subject)?;
         if self.version.is_some_and(|requested| requested != version) {
             let why = format!("the next version of the subject '{subject}' is {version}");
@@ -186,6 +189,19 @@ impl SchemaRegistration {
         candidate: &CandidateSchema,
         only: Option<RegisteredVersion>,
     ) -> Result<CompatibilityReport> {
+        let parsed = self.parse_strictly(state, candidate)?;
+        Ok(CompatibilityReport {
+            reasons: compatibility::find_incompatibilities(state, &self.subject, &parsed, only),
+            warnings: parsed.warnings(),
+        })
+    }
+
+    /// Applies the rules for a new schema and its references.
+    fn parse_strictly(
+        &self,
+        state: &RegistryState,
+        candidate: &CandidateSchema,
+    ) -> Result<ParsedSchema> {
         for reference in &candidate.content.references {
             let requested = VersionSelector::Number(reference.version.cast_unsigned());
             let found = state.version(
@@ -200,11 +216,7 @@ impl SchemaRegistration {
             text: self.content.text.clone(),
             ..candidate.content.clone()
         };
-        let parsed = ParsedSchema::new(state, &as_sent, ParseStrictness::Strict)?;
-        Ok(CompatibilityReport {
-            reasons: compatibility::find_incompatibilities(state, &self.subject, &parsed, only),
-            warnings: parsed.warnings(),
-        })
+        ParsedSchema::new(state, &as_sent, ParseStrictness::Strict)
     }
 
     /// A serializer that registers a new version must not drop the rules of the last one, such as for encryption.

@@ -272,11 +272,11 @@ fn parse_registration(call: &RegistryRequest, subject: Arc<str>) -> Result<Schem
         content: fields.into_content(&subject).map_err(malformed)?,
         subject,
     };
-    // A misspelled field must not pass for a request that changes nothing.
+    // A misspelled field must not pass for a request that changes nothing, and an id must not get a guessed text.
     let content = &request.content;
     let adds_nothing =
         content.metadata.is_none() && content.rule_set.is_none() && content.references.is_empty();
-    if request.inherits_text && adds_nothing {
+    if request.inherits_text && (adds_nothing || request.id.is_some()) {
         return Err(malformed(serde::de::Error::missing_field("schema")));
     }
     Ok(request)

@@ -70,3 +70,31 @@ impl ParsedSchemaCache {
         Ok(parsed)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::schema::{SchemaContent, SchemaType};
+
+    #[test]
+    fn the_oldest_schemas_leave_when_the_compiled_ones_exceed_the_limit() {
+        let content = SchemaContent {
+            schema_type: SchemaType::Json,
+            text: r#"{"pattern":"^\\p{L}{1,80}$"}"#.to_owned(),
+            ..SchemaContent::default()
+        };
+        let state = RegistryState::default();
+        let parsed = ParsedSchema::new(&state, &content, ParseStrictness::Lenient).unwrap();
+        let entry_bytes = ENTRY_BYTES + parsed.memory_bytes();
+        assert!(entry_bytes > 10_000, "{entry_bytes}");
+        let cache = ParsedSchemaCache::new(3 * entry_bytes);
+        for id in 1..=5 {
+            let schema = StoredSchema::new(id, None, content.clone());
+            cache.get_or_parse(&state, &schema).unwrap();
+        }
+        let entries = cache.entries.lock();
+        let mut ids = Vec::from_iter(entries.parsed.keys().map(|((id, _), _)| *id));
+        ids.sort_unstable();
+        assert_eq!((ids, entries.size_bytes), (vec![3, 4, 5], 3 * entry_bytes));
+    }
+}

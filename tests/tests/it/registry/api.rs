@@ -218,6 +218,7 @@ fn a_version_inherits_what_its_request_leaves_out(api: &Api) {
         (register, &tag, error(42201)),
         (register, &first, json!({"version": 1})),
         (register, &json!({"scheme": "{}"}), error(42201)),
+        (register, &json!({"id": 77, "metadata": tag["metadata"]}), error(42201)),
         ("POST /compatibility/subjects/tagged/versions", &tag, json!({"is_compatible": true})),
         (register, &tag, version(2)),
         (register, &tag, version(2)),

@@ -15,6 +15,8 @@ use crate::heap_size::{HeapSize, heap_size_of_fields};
 
 /// An automaton is built with each of these limits until it fits. Every attempt counts.
 const SIZES_BYTES: [usize; 3] = [16 << 10, 256 << 10, 4 << 20];
+/// What stays of an attempt. A list of a thousand words fits.
+const TABLE_BYTES_MAX: usize = 1 << 20;
 const TOTAL_BYTES_MAX: usize = 32 << 20;
 /// Building visits each state once for each class of bytes. With more classes than this, the limit shrinks.
 const USUAL_CLASS_COUNT: usize = 16;
@@ -86,7 +88,7 @@ impl AutomatonCompiler {
             let class_count = nfa.byte_classes().alphabet_len().max(USUAL_CLASS_COUNT);
             let config = dense::Config::new()
                 .start_kind(StartKind::Unanchored)
-                .dfa_size_limit(Some(size))
+                .dfa_size_limit(Some(size.min(TABLE_BYTES_MAX)))
                 .determinize_size_limit(Some(size * USUAL_CLASS_COUNT / class_count));
             match dense::Builder::new().configure(config).build_from_nfa(&nfa) {
                 Err(error) if error.is_size_limit_exceeded() => {}
