@@ -65,6 +65,14 @@ await step("an Iceberg table shows the lag of each partition", async () => {
   assert.deepEqual(await lags().allInnerTexts(), ["0", "2"]);
 });
 
+await step("a table that retention has overtaken does not look complete", async () => {
+  const body = { partitions: [{ partition: 1, before_offset: 5 }] };
+  await rest("POST /v1/topics/{name}/records/delete", { path: { name: "orders" }, body });
+  await seesSoon(/^2$/, tile("Skipped"));
+  await visit("iceberg");
+  await seesSoon(/^2 skipped\s+0$/, lags());
+});
+
 await step("an unknown Iceberg table is an error", async () => {
   await visit("iceberg/lake.missing");
   await sees("chronik-iceberg.lake.missing", main.getByRole("alert"));

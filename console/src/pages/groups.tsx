@@ -25,7 +25,8 @@ function topicsOf({ topics }: Api["GroupSummary"]) {
   );
 }
 
-function lagAndSkipped(group: Api["GroupSummary"]) {
+/** A group that retention has overtaken must not look as if it had read everything. */
+export function lagAndSkipped(group: Api["GroupSummary"]) {
   const skipped = group.skipped_offsets;
   return (
     <>

@@ -7,6 +7,7 @@ import { link } from "../router";
 import { Charts } from "../ui/chart";
 import { Badge, Bar, Facts, groupLink, Heading, lagOf, Loaded, Notice, topicLink, WHY_INCOMPLETE } from "../ui/parts";
 import { type Column, LongTable } from "../ui/table";
+import { lagAndSkipped } from "./groups";
 
 /** A table's group has this prefix, followed by the table's namespace and name. */
 const GROUP_PREFIX = "chronik-iceberg.";
@@ -28,7 +29,7 @@ const topicLinks = (topics: string[]) => <span class="words">{topics.map(topicLi
 const TABLES: Column<Group>[] = [
   { title: "Table", style: "name", cell: tableLink },
   { title: "Topic", style: "name", cell: ({ topics }) => topicLinks(topics) },
-  { title: "Lag", style: "number", hint: LAG_HINT, cell: lagOf },
+  { title: "Lag", style: "number", hint: LAG_HINT, cell: lagAndSkipped },
 ];
 
 const NO_TABLES = (
@@ -102,7 +103,13 @@ export function IcebergTable({ id }: { id: string }) {
       <Loaded of={polled}>
         {(table) => (
           <>
-            <Facts of={{ Lag: lagOf(table), Partitions: count(table.partitions.length) }} />
+            <Facts
+              of={{
+                Lag: lagOf(table),
+                ...(table.skipped_offsets ? { Skipped: count(table.skipped_offsets) } : {}),
+                Partitions: count(table.partitions.length),
+              }}
+            />
             <Notice tone="warn">
               {table.lag_incomplete && `The lag is incomplete. Possible causes: ${WHY_INCOMPLETE}`}
             </Notice>
@@ -132,6 +139,7 @@ export function TablesOfTopic({ topic }: { topic: string }) {
           {one.lag == null || one.lag_incomplete
             ? ", whose lag is unknown."
             : `, which is ${plural(Number(one.lag), "offset")} behind.`}
+          {one.skipped_offsets ? ` ${plural(one.skipped_offsets, "offset")} had expired unread.` : null}
         </div>
       ))}
     </Notice>

@@ -60,7 +60,8 @@ export function Palette() {
   const chosen = isEntered && (isComplete || index > 0 || target?.kind === "Page") ? target?.href : undefined;
   useLayoutEffect(() => {
     if (chosen) go(chosen);
-  }, [chosen]);
+    else if (isEntered && isComplete) setState((old) => ({ ...old, isEntered: false }));
+  }, [chosen, isEntered, isComplete]);
   const onKeyDown = (event: KeyboardEvent) => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (step && targets.length)

@@ -82,6 +82,15 @@ pub fn lag_cell(lag: Option<u64>, is_incomplete: bool) -> String {
     }
 }
 
+/// A group that retention has overtaken must not look as if it had read everything.
+pub fn lag_and_skipped_cell(lag: Option<u64>, is_incomplete: bool, skipped: Option<u64>) -> String {
+    let lag = lag_cell(lag, is_incomplete);
+    match skipped {
+        Some(count @ 1..) => format!("{lag} ({count} skipped)"),
+        _ => lag,
+    }
+}
+
 /// Such as `tiered` and `mirror:east`.
 pub fn kind_labels(is_tiered: bool, mirror: Option<&str>) -> Vec<String> {
     let tiered = is_tiered.then(|| "tiered".to_owned());

@@ -29,7 +29,8 @@ pub struct Stats {
 pub struct ClusterStats {
     #[serde(flatten)]
     pub rates: Rates,
-    /// Bytes of all replicas on the disks, with their `.raft` files and indexes. Null if a broker did not respond.
+    /// Bytes of all replicas on the disks, with their `.raft` files and indexes. Null if one of their brokers did not
+    /// respond.
     pub disk_bytes: Option<u64>,
     /// Free bytes. A file system that brokers share counts once for each.
     pub available_bytes: Option<u64>,

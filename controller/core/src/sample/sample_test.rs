@@ -215,6 +215,13 @@ fn lag_is_never_negative_and_unknown_without_a_leader() {
 }
 
 #[test]
+fn a_dead_broker_without_replicas_hides_no_bytes() {
+    let (image, responses) = (image(3, &[&[1, 2]]), broker_samples(10, &[]));
+    let sample = ClusterSample::new(image.into(), responses, (Instant::now(), 0), None);
+    assert_eq!(sample.disk_bytes(), Some(600));
+}
+
+#[test]
 fn deleted_records_are_skipped_and_no_lag_for_every_type_of_group() {
     for group_type in summary::GROUP_TYPES {
         let mut all = broker_samples(1000, &[("a", &[10, 996])]);

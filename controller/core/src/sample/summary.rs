@@ -202,10 +202,14 @@ impl ClusterSample {
 
     /// Unknown if any part is: a partial sum would look like lost records.
     pub fn disk_bytes(&self) -> Option<u64> {
-        (self.image.brokers.keys())
-            .map(|id| self.brokers.get(id).map(|broker| broker.disk_bytes))
-            .reduce(add_if_known)
-            .flatten()
+        let has_responded = |id: &BrokerId| self.brokers.contains_key(id);
+        let mut partitions = (self.image.topics.values()).flat_map(|topic| &topic.partitions);
+        let has_all_replicas = self.image.brokers.keys().all(has_responded)
+            || partitions.all(|one| one.brokers().all(|id| has_responded(&id)));
+        let sizes = self.brokers.values().map(|broker| broker.disk_bytes);
+        sizes
+            .reduce(u64::saturating_add)
+            .filter(|_| has_all_replicas)
     }
 
     /// Unknown if any part is: a partial sum would look as if groups had caught up.

@@ -7,17 +7,18 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::output::count_with_noun;
-use crate::table::{Column, cell, lag_cell, render_labelled, render_table};
+use crate::table::{Column, cell, lag_and_skipped_cell, lag_cell, render_labelled, render_table};
 
 const SUMMARY_COLUMNS: &[Column<GroupSummary>] = &[
     ("GROUP", |row| group_id_cell(&row.group_id)),
     ("TYPE", |row| cell(&row.group_type)),
     ("STATE", |row| cell(&row.state)),
     ("MEMBERS", |row| cell(&row.member_count)),
-    ("LAG", |row| lag_cell(row.lag, row.lag_incomplete)),
+    ("LAG", |row| {
+        lag_and_skipped_cell(row.lag, row.lag_incomplete, row.skipped_offsets)
+    }),
     ("TOPICS", |row| cell(&row.topics)),
 ];
-const SUMMARY_SKIPPED: Column<GroupSummary> = ("SKIPPED", |row| cell(&row.skipped_offsets));
 const PARTITION_SKIPPED: Column<GroupPartition> = ("SKIPPED", |row| cell(&row.skipped_offsets));
 const PARTITION_COLUMNS: &[Column<GroupPartition>] = &[
     ("TOPIC", |row| cell(&row.topic)),
@@ -43,7 +44,7 @@ const REMARKS: [PartitionRemark; 6] = [
     (
         |one| one.open_transaction_offset.is_some(),
         false,
-        "consumers with read_committed stop at an open transaction: see `chronik transaction list --topic TOPIC`",
+        "a transaction is open, and read_committed cannot pass it: see `chronik transaction list --topic TOPIC`",
     ),
     (
         |one| one.offset.is_some() && one.offset < one.start_offset,
@@ -107,10 +108,7 @@ pub fn render_list(response: &Groups) -> String {
     } else {
         ""
     };
-    let groups = &response.groups;
-    let has_skipped = groups.iter().any(|one| one.skipped_offsets > Some(0));
-    let columns = with_before_last(SUMMARY_COLUMNS, has_skipped.then_some(SUMMARY_SKIPPED));
-    render_table(&columns, groups) + warning + legend
+    render_table(SUMMARY_COLUMNS, &response.groups) + warning + legend
 }
 
 /// Such as `orders:0,1 payments:0`.
@@ -139,7 +137,11 @@ pub fn render_details(group: &GroupDetails) -> String {
     if !group.partitions.is_empty() {
         let rows = &group.partitions;
         let has_skipped = rows.iter().any(|one| one.skipped_offsets > Some(0));
-        let columns = with_before_last(PARTITION_COLUMNS, has_skipped.then_some(PARTITION_SKIPPED));
+        let mut columns = PARTITION_COLUMNS.to_vec();
+        if has_skipped {
+            // The last column is a list, which may be long.
+            columns.insert(columns.len() - 1, PARTITION_SKIPPED);
+        }
         parts.push(render_table(&columns, rows));
     }
     if !group.members.is_empty() {
@@ -160,12 +162,6 @@ pub fn render_details(group: &GroupDetails) -> String {
         parts.push("the lag leaves out topics that your ACLs do not let you describe\n".to_owned());
     }
     parts.join("\n")
-}
-
-/// The last column is a list, which may be long.
-fn with_before_last<T>(columns: &[Column<T>], added: Option<Column<T>>) -> Vec<Column<T>> {
-    let (first, last) = columns.split_at(columns.len() - 1);
-    [first, added.as_slice(), last].concat()
 }
 
 fn assignment_cell(member: &GroupMember) -> String {
@@ -209,6 +205,18 @@ mod tests {
     }
 
     #[test]
+    fn a_list_does_not_show_an_overtaken_group_as_caught_up() {
+        let shown = render_list(&read(json!({
+            "sampled_at_ms": 0, "complete": true, "total_count": 1,
+            "groups": [{
+                "group_id": "g", "group_type": "classic", "state": "Empty", "topics": ["t"], "lag": 0,
+                "skipped_offsets": 990,
+            }],
+        })));
+        assert!(shown.contains("0 (990 skipped)"), "{shown}");
+    }
+
+    #[test]
     fn skipped_offsets_and_an_open_transaction_are_shown() {
         let shown = render_details(&read(json!({
             "group_id": "g", "group_type": "classic", "state": "Empty", "coordinator": 1, "members": [],
@@ -222,7 +230,7 @@ mod tests {
             "lag          5\nskipped      990\n",
             "LAG  SKIPPED  MEMBER\n",
             "1005  5    990      -\n",
-            "in 1 partition, consumers with read_committed stop at an open transaction",
+            "in 1 partition, a transaction is open",
         ] {
             assert!(shown.contains(part), "{shown}");
         }

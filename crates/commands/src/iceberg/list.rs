@@ -10,7 +10,7 @@ use crate::access::AccessFlags;
 use crate::paths::GROUPS;
 use crate::request::{print_response, rest_client};
 use crate::rest::{RestResponse, to_json, with_query};
-use crate::table::{Column, cell, lag_cell, render_table};
+use crate::table::{Column, cell, lag_and_skipped_cell, render_table};
 
 /// A table's group has this prefix, followed by the table's namespace and name.
 const GROUP_PREFIX: &str = "chronik-iceberg.";
@@ -18,7 +18,9 @@ const GROUP_PREFIX: &str = "chronik-iceberg.";
 const COLUMNS: &[Column<IcebergTableRow>] = &[
     ("TABLE", |row| cell(&row.table)),
     ("TOPIC", |row| cell(&row.topics)),
-    ("LAG", |row| lag_cell(row.lag, row.lag_incomplete)),
+    ("LAG", |row| {
+        lag_and_skipped_cell(row.lag, row.lag_incomplete, row.skipped_offsets)
+    }),
 ];
 
 #[derive(Serialize)]
@@ -36,6 +38,7 @@ struct IcebergTableRow {
     topics: Vec<String>,
     lag: Option<u64>,
     lag_incomplete: bool,
+    skipped_offsets: Option<u64>,
 }
 
 pub async fn run(access: &AccessFlags) -> anyhow::Result<()> {
@@ -62,6 +65,7 @@ fn table_from_group(group: GroupSummary) -> Option<IcebergTableRow> {
         topics: group.topics,
         lag: group.lag,
         lag_incomplete: group.lag_incomplete,
+        skipped_offsets: group.skipped_offsets,
     })
 }
 

@@ -20,7 +20,7 @@ use crate::output::{TextTable, count_with_noun};
 use crate::request::{print_response, rest_client};
 use crate::rest::{RestResponse, with_query};
 use crate::screen::TerminalScreen;
-use crate::table::{Column, cell, lag_cell, render_table};
+use crate::table::{Column, cell, lag_and_skipped_cell, render_table};
 use crate::watch::{self, WatchLoop};
 
 const KEY_HELP: &str = "  a all  b brokers  t topics  g groups  s sort";
@@ -36,7 +36,9 @@ const GROUP_COLUMNS: &[Column<GroupSummary>] = &[
     ("STATE", |row| cell(&row.state)),
     ("MEMBERS", |row| cell(&row.member_count)),
     ("CONSUMED/S", |row| number_cell(row.consumed_per_second)),
-    ("LAG", |row| lag_cell(row.lag, row.lag_incomplete)),
+    ("LAG", |row| {
+        lag_and_skipped_cell(row.lag, row.lag_incomplete, row.skipped_offsets)
+    }),
     ("TOPICS", |row| cell(&row.topics)),
 ];
 
