@@ -128,12 +128,11 @@ await step("a quota takes a principal and a unit", async () => {
   await sees("10 MiB/s", row("user batch"));
 });
 
-await step("stored rules that match nothing are marked", async () => {
-  // The name is odd once no user has it.
-  await rest("POST /v1/users", { body: { name: "ann,bob", role: "read" } });
-  await rest("PATCH /v1/quotas", { body: { entity: { user: "ann,bob" }, values: { request_percentage: 5 } } });
-  await rest("DELETE /v1/users/{name}", { path: { name: "ann,bob" } });
-  await seesSoon("does not match", row("user ann,bob"));
+await step("a rule with an odd name is marked", async () => {
+  await button("Set quota").click();
+  await field("Exact names: blanks, commas and * are part of them").check();
+  await submit("Save", { User: "ann,bob", "Request time": "5" });
+  await sees("may not match", row("user ann,bob"));
 });
 
 await schemaSteps();

@@ -49,7 +49,7 @@ async function add(values: Values) {
     permission: values("permission") || "ALLOW",
     pattern_type: values("prefixed") ? "PREFIXED" : "LITERAL",
   }));
-  await call("POST /v1/acls", { body: { acls } });
+  await call("POST /v1/acls", { body: { acls, exact_names: Boolean(values("exact")) || undefined } });
   return `Added ${plural(acls.length, "ACL")}.`;
 }
 
@@ -84,6 +84,7 @@ function AddAcls() {
         </Row>
       )}
       <Check label="Also all names that begin like this" name="prefixed" />
+      <Check label="Exact names: blanks, commas and * are part of them" name="exact" />
     </FormDialog>
   );
 }

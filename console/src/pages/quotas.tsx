@@ -6,7 +6,7 @@ import { usePoll } from "../api/poll";
 import { parseByteRate } from "../config-values";
 import { byteRate, rate } from "../format";
 import { Opens } from "../ui/dialog";
-import { Choice, Confirm, Field, FormDialog, optionalNumber, Row, type Values } from "../ui/form";
+import { Check, Choice, Confirm, Field, FormDialog, optionalNumber, Row, type Values } from "../ui/form";
 import { Heading, shown, Unmatched } from "../ui/parts";
 import { type Column, PagedTable, usePages } from "../ui/table";
 
@@ -50,7 +50,8 @@ function EditQuota({ quota }: { quota?: Api["Quota"] }) {
     const changed = keys.filter(({ key }) => limitOf(form, key) !== quota?.values[key]);
     if (changed.length === 0) throw new Error("No limit was entered or changed.");
     const values = Object.fromEntries(changed.map(({ key }) => [key, limitOf(form, key) ?? null]));
-    await call("PATCH /v1/quotas", { body: { entity, values } });
+    const exact_names = Boolean(quota?.unmatched ?? form("exact")) || undefined;
+    await call("PATCH /v1/quotas", { body: { entity, values, exact_names } });
     return "Saved the quota.";
   };
   return (
@@ -75,6 +76,7 @@ function EditQuota({ quota }: { quota?: Api["Quota"] }) {
           />
         ))}
       </div>
+      {!quota && <Check label="Exact names: blanks, commas and * are part of them" name="exact" />}
     </FormDialog>
   );
 }

@@ -136,11 +136,11 @@ export function Tabs({ views }: { views: Record<string, ComponentChildren> }) {
 /** Groups and transactions may have the empty id. */
 export const shown = (id: string) => visible(id && id === id.trim() ? id : JSON.stringify(id));
 
-/** Marks a stored ACL or quota that does not match what it seems to name. */
+/** Marks a stored ACL or quota that may not match what it seems to name. */
 export function Unmatched({ why }: { why?: string | null }) {
   return why ? (
     <div>
-      <Badge tone="warn">does not match</Badge> <small>{why}</small>
+      <Badge tone="warn">may not match</Badge> <small>{why}</small>
     </div>
   ) : null;
 }

@@ -26,6 +26,7 @@ use chronik_security::user::{UserRole, check_login_allowed};
 use chronik_types::resource_configs::ResourceConfigs;
 
 use crate::api::AdminApiState;
+use crate::parameters::odd_name_error;
 use crate::users::group_role_to_dto;
 
 /// ACLs, by resource.
@@ -79,13 +80,21 @@ pub async fn add_acls(
     Extension(caller): Extension<RestCaller>,
     JsonBody(body): JsonBody<dto::AclChanges>,
 ) -> Result<Json<dto::Acls>, ApiError> {
-    let validate_only = body.validate_only;
+    let (validate_only, exact_names) = (body.validate_only, body.exact_names);
     let mut acls = Vec::from_iter(parse_acls(body)?.iter().map(canonical_acl));
     let image = api.controller.image();
     for acl in &acls {
         check_storable(acl)?;
-        acl.check_can_match(&image.resource_configs)
-            .map_err(|why| ApiError::invalid_request(why.to_string()))?;
+        // The first check explains a wrong name best.
+        match (
+            acl.check_can_match(&image.resource_configs),
+            acl.check_can_ever_match(),
+        ) {
+            (Ok(()), _) => {}
+            (Err(_), Ok(())) if exact_names => {}
+            (Err(why), Ok(())) => return Err(odd_name_error(why)),
+            (Err(why), Err(_)) => return Err(ApiError::invalid_request(why.to_string())),
+        }
     }
     if validate_only {
         return Ok(to_acl_list(&acls));
@@ -114,7 +123,7 @@ pub async fn remove_acls(
         let canonical = canonical_acl(&given);
         check_storable(&canonical)?;
         acls.insert(canonical);
-        // Kafka's API stores a host and a principal as they are written.
+        // Kafka's API stores a host as it is written.
         acls.extend(given.validate().is_ok().then_some(given));
     }
     if validate_only {
@@ -299,7 +308,11 @@ fn applies_to_principal(acl: &Acl, principal: &str) -> bool {
 /// Addresses are compared as text, so an IPv6 address matches in only one of its spellings.
 fn canonical_acl(acl: &Acl) -> Acl {
     Acl {
-        principal: with_principal_type(&acl.principal),
+        // Text with a colon has a type already, which may be a wrong one.
+        principal: match acl.principal.contains(':') {
+            true => acl.principal.clone(),
+            false => with_principal_type(&acl.principal),
+        },
         host: canonical_host(&acl.host),
         ..acl.clone()
     }

@@ -6,6 +6,7 @@ use chronik_controller_core::admin::TOPIC_REPLACED;
 use chronik_proto::v1::AdminError;
 use chronik_rest::error::{ApiError, ApiPath, ApiQuery};
 use chronik_rest_types::{ID_IN_QUERY, IdQuery};
+use chronik_security::unmatched::UnmatchedRule;
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
 use chronik_types::id::TopicId;
 
@@ -35,6 +36,13 @@ impl<S: Send + Sync> FromRequestParts<S> for ClientChosenId {
         }
         Ok(Self(id))
     }
+}
+
+/// For a name in an ACL or a quota that is legal, but looks like a mistake.
+pub fn odd_name_error(why: UnmatchedRule) -> ApiError {
+    ApiError::invalid_request(format!(
+        "{why}; if it is meant exactly so, ask for exact names (--exact-names, REST: exact_names)"
+    ))
 }
 
 /// The choice that a parameter names, in any case.

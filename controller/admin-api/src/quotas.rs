@@ -15,6 +15,7 @@ use chronik_security::quota::{
 use chronik_types::resource_configs::{ResourceConfigs, ResourceKind};
 
 use crate::api::AdminApiState;
+use crate::parameters::odd_name_error;
 
 /// Quotas, by entity.
 #[utoipa::path(get, path = "/v1/quotas", tag = "security", params(PageQuery),
@@ -53,10 +54,10 @@ pub async fn alter_quota(
     let image = api.controller.image();
     let (entity, change) = parse_quota_change(&body, &image.resource_configs)
         .map_err(|error| ApiError::invalid_request(error.to_string()))?;
-    if sets_a_value(&body) {
+    if sets_a_value(&body) && !body.exact_names {
         entity
             .check_can_match(&image.resource_configs)
-            .map_err(|why| ApiError::invalid_request(why.to_string()))?;
+            .map_err(odd_name_error)?;
     }
     let mut changed = false;
     if !body.validate_only {
@@ -83,7 +84,7 @@ fn sets_a_value(body: &dto::QuotaChange) -> bool {
     body.values.values().any(Option::is_some)
 }
 
-/// A user may be written as in ACLs. Only the removal of a quota that is stored with `User:` keeps that prefix.
+/// A user may be written as in ACLs. The prefix stays for exact names, and to remove a quota that is stored with it.
 fn parse_entity(
     body: &dto::QuotaChange,
     resources: &ResourceConfigs,
@@ -94,7 +95,7 @@ fn parse_entity(
             .map(|(entity_type, name)| (&**entity_type, name.as_deref())),
     )?;
     let stored = resources.get(ResourceKind::Quota, &given.to_string());
-    if !sets_a_value(body) && !stored.is_empty() {
+    if body.exact_names || (!sets_a_value(body) && !stored.is_empty()) {
         return Ok(given);
     }
     QuotaEntity::new(given.parts().map(|(entity_type, name)| {

@@ -95,7 +95,12 @@ async fn acls_quotas_and_users_that_match_nothing_are_refused() {
         ),
         (denial("principal", "User:reader "), "a blank"),
         (denial("principal", "ann,bob"), "not as a list"),
-        (denial("principal", "user:reader"), "begins with a type"),
+        (denial("principal", "user:reader"), "no client has"),
+        (denial("principal", "Role:ops"), "no client has"),
+        (
+            denial("principal", "User:User:reader"),
+            "begins with a type",
+        ),
         (denial("principal", "Group:*"), "no client has"),
         (denial("principal", "User:"), "no client has"),
         (denial("host", "localhost"), "matches no client"),
@@ -118,6 +123,23 @@ async fn acls_quotas_and_users_that_match_nothing_are_refused() {
     let principals = ["Doe, Ann", "CN=*.example.com,O=Example", "Group:ops"];
     let acls = json!({"acls": principals.map(|principal| denial("principal", principal))});
     routes.accepts("POST /v1/acls", acls).await;
+    let exact = |acl: Value| json!({"acls": [acl], "exact_names": true});
+    routes
+        .accepts("POST /v1/acls", exact(of_group("a,b")))
+        .await;
+    routes
+        .accepts(
+            "POST /v1/acls",
+            exact(denial("principal", "Group:Sales, EMEA")),
+        )
+        .await;
+    routes
+        .refuses(
+            "POST /v1/acls",
+            exact(denial("resource_name", "sal*")),
+            "no wildcard",
+        )
+        .await;
     let question = "operation=read&resource_type=topic&resource_name=sales&source=password";
     let explained = routes
         .get(&format!("/v1/acls/explain?{question}&principal=Group:ops"))

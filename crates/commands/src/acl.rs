@@ -51,6 +51,9 @@ pub enum AclCommand {
     Add {
         #[command(flatten)]
         rules: AclRuleFlags,
+        /// Take the names exactly as they are written, although they look like mistakes, such as a,b or a*.
+        #[arg(long)]
+        exact_names: bool,
         #[command(flatten)]
         access: AccessFlags,
     },
@@ -136,11 +139,20 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
             };
             get_and_print(&reading, &with_query(ACLS, &query), render_list).await
         }
-        AclCommand::Add { rules, access } => {
+        AclCommand::Add {
+            rules,
+            exact_names,
+            access,
+        } => {
             let client = rest_client(&access)?;
-            let response = send_acl_changes(&client, ACLS, rules.acls().map_err(UsageError)?)
-                .await
-                .context("cannot add the ACLs")?;
+            let response = send_acl_changes(
+                &client,
+                ACLS,
+                rules.acls().map_err(UsageError)?,
+                exact_names,
+            )
+            .await
+            .context("cannot add the ACLs")?;
             warn_unless_enforced(&client).await;
             print_response(&access, &response, |added| render_change("added", added))
         }
@@ -154,6 +166,7 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
                 &rest_client(&access)?,
                 "/v1/acls/delete",
                 rules.acls_to_remove().map_err(UsageError)?,
+                false,
             )
             .await
             .context("cannot remove the ACLs")?;
@@ -213,9 +226,11 @@ async fn send_acl_changes(
     client: &RestClient,
     path: &str,
     acls: Vec<Acl>,
+    exact_names: bool,
 ) -> anyhow::Result<RestResponse<Acls>> {
     let changes = AclChanges {
         acls,
+        exact_names,
         validate_only: false,
     };
     Ok(client.send(Method::POST, path, &changes).await?)

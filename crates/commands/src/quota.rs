@@ -47,6 +47,9 @@ pub enum QuotaCommand {
         /// second).
         #[arg(value_name = "KEY=NUMBER", required = true, value_parser = parse_key_and_value)]
         values: Vec<(QuotaKey, f64)>,
+        /// Take the names exactly as they are written, although they look like mistakes, such as a,b or a*.
+        #[arg(long)]
+        exact_names: bool,
         #[command(flatten)]
         access: AccessFlags,
     },
@@ -88,7 +91,7 @@ pub struct QuotaEntityFlags {
 }
 
 impl QuotaEntityFlags {
-    fn to_change(&self, values: Vec<(&str, Option<f64>)>) -> QuotaChange {
+    fn to_change(&self, values: Vec<(&str, Option<f64>)>, exact_names: bool) -> QuotaChange {
         let flags = [
             (USER, &self.user, self.default_user),
             (CLIENT_ID, &self.client_id, self.default_client_id),
@@ -105,6 +108,7 @@ impl QuotaEntityFlags {
                 .into_iter()
                 .map(|(key, value)| (key.to_owned(), value))
                 .collect(),
+            exact_names,
             validate_only: false,
         }
     }
@@ -122,10 +126,11 @@ pub async fn run(command: QuotaCommand) -> anyhow::Result<()> {
         QuotaCommand::Set {
             entity,
             values,
+            exact_names,
             access,
         } => {
             let values = values.iter().map(|(key, value)| (key.name(), Some(*value)));
-            let response = alter(&access, &entity, values.collect()).await?;
+            let response = alter(&access, &entity, values.collect(), exact_names).await?;
             (access, response)
         }
         QuotaCommand::Delete {
@@ -142,6 +147,7 @@ pub async fn run(command: QuotaCommand) -> anyhow::Result<()> {
                 &access,
                 &entity,
                 deleted.map(|key| (key.name(), None)).collect(),
+                false,
             )
             .await?;
             ensure!(
@@ -160,9 +166,10 @@ async fn alter(
     access: &AccessFlags,
     entity: &QuotaEntityFlags,
     values: Vec<(&str, Option<f64>)>,
+    exact_names: bool,
 ) -> anyhow::Result<RestResponse<AlteredQuota>> {
     let count = values.len();
-    let change = entity.to_change(values);
+    let change = entity.to_change(values, exact_names);
     ensure!(change.values.len() == count, "a quota is given twice");
     rest_client(access)?
         .send(Method::PATCH, QUOTAS, &change)

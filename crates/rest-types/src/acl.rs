@@ -10,7 +10,7 @@ use crate::request::objects;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Acl {
     /// `User:` and a name, `User:*` for all users, or `Group:` and a group that tokens name. Requests may leave out
-    /// `User:`.
+    /// `User:` before a name without a colon.
     pub principal: String,
     /// The client's IP address, a network such as `10.0.0.0/8`, or `*`.
     pub host: String,
@@ -27,7 +27,7 @@ pub struct Acl {
     /// Only in lists: the mirror that has copied the ACL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror: Option<String>,
-    /// Only in lists: why the ACL does not match what it seems to name.
+    /// Only in lists: why the ACL may not match what it seems to name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unmatched: Option<String>,
 }
@@ -46,6 +46,9 @@ pub struct Acls {
 pub struct AclChanges {
     #[serde(deserialize_with = "objects")]
     pub acls: Vec<Acl>,
+    /// Take the names exactly as they are written, although they look like mistakes, such as `a,b` or `a*`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exact_names: bool,
     /// Only check the request.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub validate_only: bool,

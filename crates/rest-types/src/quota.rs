@@ -12,7 +12,7 @@ pub struct Quota {
     pub entity: BTreeMap<String, Option<String>>,
     /// By key, such as `producer_byte_rate`.
     pub values: BTreeMap<String, f64>,
-    /// Only in lists: why the quotas do not apply to the clients that they seem to name.
+    /// Only in lists: why the quotas may not apply to the clients that they seem to name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unmatched: Option<String>,
 }
@@ -33,6 +33,9 @@ pub struct QuotaChange {
     /// By key: `producer_byte_rate`, `consumer_byte_rate`, `request_percentage`, `controller_mutation_rate`, or for
     /// `ip` only `connection_creation_rate`. Null removes a quota. Other keys stay as they are.
     pub values: BTreeMap<String, Option<f64>>,
+    /// Take the names exactly as they are written, although they look like mistakes, such as `a,b` or `a*`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exact_names: bool,
     /// Only check the request. The response has the entity as it would be stored, with its present quotas.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub validate_only: bool,

@@ -32,7 +32,7 @@ pub struct TopicSummary {
     /// Used by Chronik itself, such as `__consumer_offsets`.
     pub internal: bool,
     /// Its records go to the bucket, or come from there. Like `mirror` and `retention`, it needs a role, or an ACL that
-    /// allows DESCRIBE_CONFIGS on the topic.
+    /// allows DESCRIBE_CONFIGS on the topic. If `retention` is absent, all three are unknown.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tiered: bool,
     /// The mirror that makes the topic read-only.

@@ -2,7 +2,8 @@
 //! ACL protects nothing.
 //!
 //! Invariant: nothing here decides what can be stored or removed. Kafka's protocol stores such rules, as Kafka does.
-//! The REST routes refuse new ones, and the security check reports those that are stored.
+//! The REST routes refuse new ones, and the security check reports those that are stored. A name that only looks like a
+//! mistake is accepted if the request says that it is exact.
 
 use chronik_types::resource_configs::ResourceConfigs;
 use chronik_types::topic_name::{self, InvalidTopicName};
@@ -50,9 +51,30 @@ pub enum UnmatchedRule {
 }
 
 impl Acl {
-    /// Checks the principal, the resource, the operation, and last the host.
+    /// Checks that no name looks like a mistake, and then the same as `check_can_ever_match`.
     pub fn check_can_match(&self, resources: &ResourceConfigs) -> Result<(), UnmatchedRule> {
-        check_principal(&self.principal, resources)?;
+        check_principal_name(&self.principal, resources)?;
+        let name = self.resource_name.as_str();
+        match self.resource_type {
+            _ if name == WILDCARD => {}
+            ResourceType::Topic => check_literal_name("topic", name)?,
+            ResourceType::Group => check_literal_name("group", name)?,
+            ResourceType::TransactionalId => check_literal_name("transactional id", name)?,
+            ResourceType::Cluster | ResourceType::DelegationToken | ResourceType::User => {}
+        }
+        self.check_can_ever_match()
+    }
+
+    /// Checks that some request can match, if the names are meant exactly as they are written. The host comes last.
+    pub fn check_can_ever_match(&self) -> Result<(), UnmatchedRule> {
+        let user = self.principal.strip_prefix(USER_PREFIX);
+        let group = self.principal.strip_prefix(GROUP_PREFIX);
+        if matches!(
+            (user, group),
+            (Some(""), _) | (None, None | Some("" | WILDCARD))
+        ) {
+            return Err(UnmatchedRule::Principal(self.principal.clone()));
+        }
         self.check_resource_name()?;
         if !operation_applies_to(self.operation, self.resource_type) {
             return Err(UnmatchedRule::Operation(self.operation, self.resource_type));
@@ -69,25 +91,20 @@ impl Acl {
         match self.resource_type {
             _ if name == WILDCARD && is_prefix => Err(UnmatchedRule::WildcardAsPrefix),
             _ if name == WILDCARD => Ok(()),
-            ResourceType::Topic => {
-                check_literal_name("topic", name)?;
-                match topic_name::check(name) {
-                    Err(InvalidTopicName::EmptyOrDots) if is_prefix => Ok(()),
-                    checked => checked.map_err(|cause| UnmatchedRule::TopicName {
-                        name: name.to_owned(),
-                        cause,
-                    }),
-                }
-            }
-            ResourceType::Group => check_literal_name("group", name),
-            ResourceType::TransactionalId => check_literal_name("transactional id", name),
-            ResourceType::Cluster | ResourceType::DelegationToken | ResourceType::User => Ok(()),
+            ResourceType::Topic => match topic_name::check(name) {
+                Err(InvalidTopicName::EmptyOrDots) if is_prefix => Ok(()),
+                checked => checked.map_err(|cause| UnmatchedRule::TopicName {
+                    name: name.to_owned(),
+                    cause,
+                }),
+            },
+            _ => Ok(()),
         }
     }
 }
 
 impl QuotaEntity {
-    /// Checks the names of the user and the client id.
+    /// Checks that the names of the user and the client id do not look like mistakes.
     pub fn check_can_match(&self, resources: &ResourceConfigs) -> Result<(), UnmatchedRule> {
         for (entity_type, noun) in [(USER, "user"), (CLIENT_ID, "client id")] {
             match self.name(entity_type).flatten() {
@@ -129,13 +146,10 @@ pub fn check_no_outer_blanks(noun: &'static str, name: &str) -> Result<(), Unmat
     Ok(())
 }
 
-fn check_principal(principal: &str, resources: &ResourceConfigs) -> Result<(), UnmatchedRule> {
+fn check_principal_name(principal: &str, resources: &ResourceConfigs) -> Result<(), UnmatchedRule> {
     let user = principal.strip_prefix(USER_PREFIX);
     match (user, principal.strip_prefix(GROUP_PREFIX)) {
-        (Some(WILDCARD), _) => Ok(()),
-        (Some(""), _) | (None, None | Some("" | WILDCARD)) => {
-            Err(UnmatchedRule::Principal(principal.to_owned()))
-        }
+        (Some(WILDCARD), _) | (None, None | Some(WILDCARD)) => Ok(()),
         (Some(user), _) => check_user(user, resources),
         (None, Some(group)) => check_client_name("group", group).or_else(|why| {
             let has_role = UserRole::of_group(resources, group).is_some();

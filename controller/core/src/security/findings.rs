@@ -82,10 +82,10 @@ kinds! {
         "replace them with ACLs for single users";
     UnmatchedHost "unmatched-host" "ACLs whose host matches no client"
         "name a network or an address; an IPv6 address needs all eight groups, in lower case without leading zeros";
-    UnmatchedAcl "unmatched-acl" "ACLs that do not match what they seem to name, so a denial among them denies nothing"
-        "add the ACLs that were meant, and remove these with `chronik acl remove`";
-    UnmatchedQuota "unmatched-quota" "quotas that do not apply to the clients that they seem to name"
-        "set the quotas that were meant, and delete these with `chronik quota delete`";
+    UnmatchedAcl "unmatched-acl" "ACLs that may not match what they seem to name, so a denial among them may deny nothing"
+        "unless a name is meant exactly so, add the right ACL, and remove this one with `chronik acl remove`";
+    UnmatchedQuota "unmatched-quota" "quotas that may not apply to the clients that they seem to name"
+        "unless a name is meant exactly so, set the right quota, and delete this one with `chronik quota delete`";
     AuditLog "audit-log" "there is no audit log"
         "set security.audit-log";
     Metrics "open-metrics"

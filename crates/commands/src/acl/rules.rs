@@ -73,17 +73,21 @@ impl AclRuleFlags {
         Ok(acls)
     }
 
-    /// A name with a colon stays as it is, because Kafka's tools can store principals of any type. The route removes
-    /// the ACL both for that principal and for the user of that name.
+    /// Also takes a name with a colon as a whole principal, because Kafka's tools can store any type.
     pub(crate) fn acls_to_remove(&self) -> Result<Vec<Acl>, String> {
-        let mut acls = self.acls()?;
-        for acl in &mut acls {
-            let mut given = self.principals.iter().filter(|text| text.contains(':'));
-            if let Some(text) = given.find(|text| with_principal_type(text) == acl.principal) {
-                acl.principal.clone_from(text);
-            }
+        let acls = self.acls()?;
+        let mut all = acls.clone();
+        for text in self.principals.iter().filter(|text| text.contains(':')) {
+            let as_user = with_principal_type(text);
+            let of_user = acls
+                .iter()
+                .filter(|acl| acl.principal == as_user && as_user != *text);
+            all.extend(of_user.map(|acl| Acl {
+                principal: text.clone(),
+                ..acl.clone()
+            }));
         }
-        Ok(acls)
+        Ok(all)
     }
 
     fn resources(&self) -> impl Iterator<Item = (ResourceType, &str)> {

@@ -6,7 +6,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use chronik_rest_types::{Acl, AclChanges, Acls};
 use chronik_security::acl::{PatternType, Permission, ResourceType, WILDCARD};
 use chronik_security::host::canonical_host;
-use reqwest::Method;
+use reqwest::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 
 use super::is_default;
@@ -14,7 +14,7 @@ use super::location::TomlLocation;
 use super::plan::{ApplyPlan, ApplyStep, validate_rules};
 use crate::acl::rules::AclRuleFlags;
 use crate::paths::ACLS;
-use crate::rest::RestClient;
+use crate::rest::{RestClient, has_status};
 
 /// So many ACLs fit into one request, even with long names.
 const CHECKED_AT_ONCE: usize = 250;
@@ -42,6 +42,8 @@ pub struct AclEntry {
     deny: bool,
     hosts: Option<Vec<String>>,
     #[serde(skip_serializing_if = "is_default")]
+    exact_names: bool,
+    #[serde(skip_serializing_if = "is_default")]
     delete: bool,
 }
 
@@ -53,19 +55,42 @@ pub async fn export(
     let mut acls = rest.get::<Acls>(ACLS).await?.body.acls;
     acls.retain(|acl| acl.mirror.is_none());
     acls.sort_by_key(describe_acl);
-    let entry_of = |acl: &Acl| {
+    let mut entries = Vec::new();
+    for acl in &acls {
         let entry = AclEntry::from_acl(acl);
-        let is_exact = acl.unmatched.is_none()
-            && entry
-                .acls(&TomlLocation::default())
-                .is_ok_and(|acls| acls == [acl.clone()]);
-        if !is_exact {
-            let why = acl.unmatched.as_deref().unwrap_or("it matches no request");
-            warnings.push(format!("left out the ACL {}: {why}", describe_acl(acl)));
+        let expressed = entry.acls(&TomlLocation::default());
+        let stored = Acl {
+            unmatched: None,
+            ..acl.clone()
+        };
+        if expressed.is_ok_and(|acls| acls == [stored]) && can_be_added(rest, acl).await? {
+            entries.push(entry);
+        } else {
+            warnings.push(format!(
+                "left out an ACL that matches no request: {}",
+                describe_acl(acl)
+            ));
         }
-        is_exact.then_some(entry)
+    }
+    Ok(entries)
+}
+
+/// An ACL with an odd name may still match a client, and a denial must not get lost.
+async fn can_be_added(rest: &RestClient, acl: &Acl) -> anyhow::Result<bool> {
+    if acl.unmatched.is_none() {
+        return Ok(true);
+    }
+    let body = AclChanges {
+        acls: vec![acl.clone()],
+        exact_names: true,
+        validate_only: true,
     };
-    Ok(acls.iter().filter_map(entry_of).collect())
+    let checked = validate_rules::<Acls>(rest, Method::POST, ACLS, &body).await;
+    if has_status(&checked, StatusCode::BAD_REQUEST) {
+        return Ok(false);
+    }
+    checked?;
+    Ok(true)
 }
 
 /// A denial is added first and removed last, so no step allows more than the cluster or the file does.
@@ -91,6 +116,7 @@ pub async fn plan(
         for some in added.chunks(CHECKED_AT_ONCE) {
             let body = AclChanges {
                 acls: some.to_vec(),
+                exact_names: entry.exact_names,
                 validate_only: true,
             };
             let checked = validate_rules::<Acls>(rest, Method::POST, ACLS, &body).await;
@@ -98,20 +124,21 @@ pub async fn plan(
         }
         for acl in acls {
             let text = describe_acl(&acl);
-            let earlier = named.insert(text.clone(), (acl, entry.delete, location));
-            let agrees = earlier.is_none_or(|(_, delete, _)| delete == entry.delete);
+            let earlier = named.insert(text.clone(), (acl, entry, location));
+            let agrees = earlier.is_none_or(|(_, other, _)| other.delete == entry.delete);
             ensure!(
                 agrees,
                 "{location}: the file both adds and removes the ACL {text}"
             );
         }
     }
-    named.retain(|text, (_, delete, _)| existing.contains(text) == *delete);
+    named.retain(|text, (_, entry, _)| existing.contains(text) == entry.delete);
     let mut changes = Vec::from_iter(named);
-    changes.sort_by_key(|(_, (acl, delete, _))| {
-        (acl.permission == Permission::Deny.to_string()) == *delete
+    changes.sort_by_key(|(_, (acl, entry, _))| {
+        (acl.permission == Permission::Deny.to_string()) == entry.delete
     });
-    let step = |(text, (acl, delete, location)): (String, (Acl, bool, &TomlLocation))| {
+    let step = |(text, (acl, entry, location)): (String, (Acl, &AclEntry, &TomlLocation))| {
+        let delete = entry.delete;
         let (verb, path) = if delete {
             ("remove", "/v1/acls/delete")
         } else {
@@ -119,6 +146,7 @@ pub async fn plan(
         };
         let body = AclChanges {
             acls: vec![acl],
+            exact_names: entry.exact_names,
             validate_only: false,
         };
         ApplyStep::new(
@@ -150,6 +178,7 @@ impl AclEntry {
             prefix: acl.pattern_type == PatternType::Prefixed.to_string(),
             deny: acl.permission == Permission::Deny.to_string(),
             hosts: (acl.host != WILDCARD).then(|| vec![acl.host.clone()]),
+            exact_names: acl.unmatched.is_some(),
             ..Self::default()
         }
     }

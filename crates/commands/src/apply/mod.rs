@@ -173,7 +173,7 @@ impl ExportArgs {
             acls: acls::export(&rest, &mut warnings)
                 .await
                 .context("cannot read the ACLs")?,
-            quotas: quotas::export(&rest, &mut warnings)
+            quotas: quotas::export(&rest)
                 .await
                 .context("cannot read the quotas")?,
             ..ClusterFile::default()

@@ -20,6 +20,8 @@ use crate::table::cell;
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct QuotaEntry {
+    #[serde(default, rename = "exact-names", skip_serializing_if = "is_default")]
+    exact_names: bool,
     /// Removes all quotas of the entity.
     #[serde(default, skip_serializing_if = "is_default")]
     delete: bool,
@@ -28,16 +30,13 @@ pub struct QuotaEntry {
     values: Table,
 }
 
-/// Leaves out the quotas that apply to no client.
-pub async fn export(
-    rest: &RestClient,
-    warnings: &mut Vec<String>,
-) -> anyhow::Result<Vec<QuotaEntry>> {
+pub async fn export(rest: &RestClient) -> anyhow::Result<Vec<QuotaEntry>> {
     let entry = |quota: Quota| {
         let named = |(kind, name): (String, Option<String>)| {
             (kind, name.unwrap_or(DEFAULT_NAME.to_owned()))
         };
         QuotaEntry {
+            exact_names: quota.unmatched.is_some(),
             delete: false,
             entity: quota.entity.into_iter().map(named).collect(),
             values: quota
@@ -47,10 +46,7 @@ pub async fn export(
                 .collect(),
         }
     };
-    let mut quotas = rest.get::<Quotas>(QUOTAS).await?.body.quotas;
-    let reasons = quotas.iter().filter_map(|quota| quota.unmatched.as_ref());
-    warnings.extend(reasons.map(|why| format!("left out a quota: {why}")));
-    quotas.retain(|quota| quota.unmatched.is_none());
+    let quotas = rest.get::<Quotas>(QUOTAS).await?.body.quotas;
     Ok(quotas.into_iter().map(entry).collect())
 }
 
@@ -152,6 +148,7 @@ impl QuotaEntry {
         Ok(QuotaChange {
             entity: entity.collect(),
             values,
+            exact_names: self.exact_names,
             validate_only: false,
         })
     }

@@ -30,8 +30,9 @@ configs.value.payload.validation = "TRUE"
 users = ["billing"]
 consumer = true
 topics = ["shop."]
-groups = ["billing"]
+groups = ["billing,eu"]
 prefix = true
+exact-names = true
 
 [[acls]]
 users = ["*"]
