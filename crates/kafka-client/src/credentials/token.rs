@@ -4,6 +4,7 @@
 //! issuer is called by one caller at a time, and not again within `RETRY_DELAY` of a failure.
 
 use std::error::Error;
+use std::pin::Pin;
 use std::time::Duration;
 
 use chronik_security::secret::Secret;
@@ -44,13 +45,12 @@ struct CachedToken<T> {
 
 impl BearerTokenSource {
     pub(crate) async fn issue(&self) -> Result<IssuedToken, String> {
-        let issue = async {
-            match self {
-                Self::Oauth(provider) => provider.issue_token().await,
-                Self::Aws(signer) => signer.issue_token().await,
-            }
+        // Without `dyn`, the compiler checks the HTTP client's types again for each caller, beyond its recursion limit.
+        let issue: Pin<Box<dyn Future<Output = _> + Send>> = match self {
+            Self::Oauth(provider) => Box::pin(provider.issue_token()),
+            Self::Aws(signer) => Box::pin(signer.issue_token()),
         };
-        with_issue_timeout(Box::pin(issue)).await
+        with_issue_timeout(issue).await
     }
 }
 
