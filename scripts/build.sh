@@ -7,8 +7,8 @@
 #
 # `scripts/build.sh iceberg` does the same for chronik-iceberg, which is always built with `release`.
 #
-# Both run with glibc 2.28 or newer. With CHRONIK_SYSTEM_GLIBC=1, they are built with this machine's C compiler, and need
-# its glibc.
+# Both run with glibc 2.28 or newer. With CHRONIK_SYSTEM_GLIBC=1, they are built with this machine's C compiler, and
+# need its glibc.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
