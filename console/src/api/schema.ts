@@ -13,9 +13,12 @@ export interface components {
       principal: string;
       resource_name: string;
       resource_type: string;
+      unmatched?: string | null;
     };
     AclChanges: {
       acls: components["schemas"]["Acl"][];
+      exact_names?: boolean;
+      validate_only?: boolean;
     };
     AclExplanation: {
       acl?: components["schemas"]["Acl"] | null;
@@ -125,6 +128,7 @@ export interface components {
       fenced_broker_count: number;
       gateway_count: number;
       leaderless_partition_count: number;
+      offline_partition_count?: number | null;
       partition_count: number;
       reassigning_partition_count: number;
       revision: Int;
@@ -204,6 +208,7 @@ export interface components {
     };
     DeletedRecords: {
       partitions: components["schemas"]["DeletedRange"][];
+      topic_id?: string | null;
     };
     Disk: {
       available_bytes: Int;
@@ -339,6 +344,7 @@ export interface components {
       members: components["schemas"]["GroupMember"][];
       partitions: components["schemas"]["GroupPartition"][];
       protocol_type?: string | null;
+      skipped_offsets?: Int | null;
       state: string;
     };
     GroupMember: {
@@ -356,9 +362,12 @@ export interface components {
       lag?: Int | null;
       member_ids: string[];
       offset?: Int | null;
+      open_transaction_offset?: Int | null;
       partition: number;
+      skipped_offsets?: Int | null;
       start_offset?: Int | null;
       topic: string;
+      topic_id?: string | null;
     };
     GroupRole: {
       name: string;
@@ -383,6 +392,7 @@ export interface components {
       lag?: Int | null;
       lag_incomplete?: boolean;
       member_count?: Int | null;
+      skipped_offsets?: Int | null;
       state: string;
       topics: string[];
     };
@@ -425,6 +435,10 @@ export interface components {
       without_controller?: boolean;
     };
     LastCopyCheck: "running" | "failed" | "skipped";
+    LetterProgress: {
+      next_offset: Int;
+      partition: number;
+    };
     LetterRange: {
       end_offset: Int;
       partition: number;
@@ -515,6 +529,7 @@ export interface components {
     MirrorSwitch: {
       findings: components["schemas"]["MirrorFinding"][];
       outcome: string;
+      plan_id?: string | null;
       topics: components["schemas"]["MirrorTopic"][];
     };
     MirrorTopic: {
@@ -545,8 +560,10 @@ export interface components {
     };
     NewGroupOffset: {
       offset: Int;
+      old_offset?: Int | null;
       partition: number;
       topic: string;
+      topic_id?: string | null;
     };
     NewGroupRole: {
       role: string;
@@ -585,6 +602,7 @@ export interface components {
     NewMirrorSwitch: {
       copied_back?: string[];
       dry_run?: boolean;
+      plan_id?: string | null;
       timeout_ms?: Int | null;
       topics?: string[] | null;
     };
@@ -607,8 +625,10 @@ export interface components {
     };
     NewReassignment: {
       partition: number;
+      planned_from?: number[] | null;
       replicas: number[];
       topic: string;
+      topic_id?: string | null;
     };
     NewReassignments: {
       partitions: components["schemas"]["NewReassignment"][];
@@ -616,6 +636,8 @@ export interface components {
     };
     NewRebalance: {
       dry_run: boolean;
+      include_excluded?: boolean;
+      moves?: components["schemas"]["NewReassignment"][] | null;
     };
     NewRecord: {
       headers?: components["schemas"]["NewHeader"][];
@@ -627,10 +649,12 @@ export interface components {
       value_base64?: string | null;
     };
     NewRecords: {
+      allow_expired?: boolean;
       compression?: string | null;
       key_format?: components["schemas"]["RecordFormat"] | null;
       key_schema?: components["schemas"]["SchemaChoice"] | null;
       records: components["schemas"]["NewRecord"][];
+      skip_key_search?: boolean;
       timeout_ms?: number | null;
       value_format?: components["schemas"]["RecordFormat"] | null;
       value_schema?: components["schemas"]["SchemaChoice"] | null;
@@ -640,6 +664,7 @@ export interface components {
       end_offset: Int;
       group?: string | null;
       partition: number;
+      skip_unsendable?: boolean;
       start_offset: Int;
       topic_id?: string | null;
     };
@@ -692,11 +717,13 @@ export interface components {
       isr: number[];
       leader?: number | null;
       leader_epoch: number;
+      offline?: boolean;
       partition: number;
       partition_epoch: number;
       raft_group_id: Int;
       removing: number[];
       replicas: number[];
+      target?: number[] | null;
     };
     PartitionCut: {
       before_offset: Int;
@@ -706,15 +733,18 @@ export interface components {
       end_offset?: Int | null;
       last_stable_offset?: Int | null;
       leader?: number | null;
+      offline?: boolean;
       partition: number;
       replicas: components["schemas"]["ReplicaOffsets"][];
       size_bytes?: Int | null;
       start_offset?: Int | null;
+      target?: number[] | null;
     };
     PartitionOfTopic: components["schemas"]["Partition"] & {
       catch_ups?: components["schemas"]["CatchUp"][];
       min_insync_replicas: number;
       topic: string;
+      topic_id?: string | null;
     };
     PartitionRef: {
       partition: number;
@@ -800,7 +830,9 @@ export interface components {
       round_trip_ms?: Int | null;
     };
     ProducedRecord: {
+      also_written?: components["schemas"]["RecordPosition"][];
       error?: string | null;
+      key_not_found?: boolean;
       offset?: Int | null;
       outcome: components["schemas"]["ProduceOutcome"];
       partition: number;
@@ -813,6 +845,7 @@ export interface components {
       entity: {
         [key: string]: string | null;
       };
+      unmatched?: string | null;
       values: {
         [key: string]: number;
       };
@@ -821,6 +854,8 @@ export interface components {
       entity: {
         [key: string]: string | null;
       };
+      exact_names?: boolean;
+      validate_only?: boolean;
       values: {
         [key: string]: number | null;
       };
@@ -858,6 +893,7 @@ export interface components {
       reassignments: components["schemas"]["Reassignment"][];
     };
     Rebalance: {
+      excluded_topic_count?: number;
       executed: boolean;
       moves: components["schemas"]["RebalanceMove"][];
     };
@@ -866,6 +902,7 @@ export interface components {
       partition: number;
       to: number[];
       topic: string;
+      topic_id?: string | null;
     };
     RecordBytes: {
       base64?: string | null;
@@ -877,6 +914,7 @@ export interface components {
     };
     RecordDeletion: {
       partitions: components["schemas"]["PartitionCut"][];
+      topic_id?: string | null;
       validate_only?: boolean;
     };
     RecordFormat:
@@ -901,6 +939,10 @@ export interface components {
     RecordHeader: {
       name: string;
       value?: components["schemas"]["RecordBytes"] | null;
+    };
+    RecordPosition: {
+      offset: Int;
+      partition: number;
     };
     RecordSchema: {
       error?: string | null;
@@ -960,6 +1002,7 @@ export interface components {
     ResentLetters: {
       error?: string | null;
       next_offset: Int;
+      resumed?: boolean;
       skipped: components["schemas"]["SkippedLetter"][];
       topics: components["schemas"]["ResentTopic"][];
     };
@@ -976,6 +1019,13 @@ export interface components {
       partition: number;
       start_offset: Int;
       topic: string;
+      topic_id?: string | null;
+    };
+    Rights: {
+      alter_configs: boolean;
+      delete: boolean;
+      topic: string;
+      write: boolean;
     };
     Routes: {
       "DELETE /v1/brokers/{broker_id}/drain": {
@@ -996,6 +1046,7 @@ export interface components {
         };
         query?: {
           id?: string;
+          offset_count?: number;
         };
         response: null;
       };
@@ -1008,6 +1059,7 @@ export interface components {
       "DELETE /v1/reassignments": {
         query?: {
           partition?: number;
+          target?: string;
           topic?: string;
         };
         response: components["schemas"]["PartitionResults"];
@@ -1224,6 +1276,13 @@ export interface components {
       "GET /v1/recovery/topics": {
         response: components["schemas"]["ForgottenTopics"];
       };
+      "GET /v1/rights": {
+        query?: {
+          subject?: string;
+          topic?: string;
+        };
+        response: components["schemas"]["Rights"];
+      };
       "GET /v1/sso": {
         response: components["schemas"]["SignOnOffer"];
       };
@@ -1350,9 +1409,11 @@ export interface components {
           open_ms_min?: Int;
           page_size?: number;
           page_token?: string;
+          partition?: number;
           search?: string;
           sort?: string;
           state?: string;
+          topic?: string;
         };
         response: components["schemas"]["Transactions"];
       };
@@ -1408,6 +1469,9 @@ export interface components {
         body: components["schemas"]["ConfigChanges"];
         path: {
           name: string;
+        };
+        query?: {
+          topic_id?: string;
         };
         response: components["schemas"]["Topic"];
       };
@@ -1515,6 +1579,9 @@ export interface components {
         body: components["schemas"]["NewPartitions"];
         path: {
           name: string;
+        };
+        query?: {
+          topic_id?: string;
         };
         response: components["schemas"]["Topic"];
       };
@@ -1650,31 +1717,31 @@ export interface components {
       versions: number[];
     };
     TierPartition: {
-      bucket_bytes: Int;
-      bucket_end_offset: Int;
+      bucket_bytes?: Int | null;
+      bucket_end_offset?: Int | null;
       failure?: string | null;
-      high_watermark: Int;
-      local_bytes: Int;
-      local_start_offset: Int;
-      log_start_offset: Int;
+      high_watermark?: Int | null;
+      local_bytes?: Int | null;
+      local_start_offset?: Int | null;
+      log_start_offset?: Int | null;
       partition: number;
-      waiting_bytes: Int;
-      waiting_ms: Int;
+      waiting_bytes?: Int | null;
+      waiting_ms?: Int | null;
     };
     TierStatus: {
       topics: components["schemas"]["TierTopic"][];
       url?: string | null;
     };
     TierTopic: {
-      bucket_bytes: Int;
+      bucket_bytes?: Int | null;
       failing_count: number;
       failure?: string | null;
-      local_bytes: Int;
+      local_bytes?: Int | null;
       mode: string;
       name: string;
       partitions?: components["schemas"]["TierPartition"][] | null;
-      waiting_bytes: Int;
-      waiting_ms: Int;
+      waiting_bytes?: Int | null;
+      waiting_ms?: Int | null;
     };
     Topic: {
       configs: {
@@ -1700,11 +1767,13 @@ export interface components {
     };
     TopicConfigList: {
       configs: components["schemas"]["TopicConfig"][];
+      topic_id?: string | null;
     };
     TopicOffsets: {
       next_page_token?: string | null;
       partitions: components["schemas"]["PartitionOffsets"][];
       topic: string;
+      topic_id?: string | null;
     };
     TopicPartitions: {
       partitions: number[];
@@ -1728,6 +1797,7 @@ export interface components {
     TopicSelection: {
       partitions?: number[] | null;
       topic: string;
+      topic_id?: string | null;
     };
     TopicStats: components["schemas"]["TopicUsage"] & {
       holds_schemas?: boolean;
@@ -1735,6 +1805,7 @@ export interface components {
       leaderless_count: number;
       mirror?: string | null;
       name: string;
+      offline_count?: number | null;
       partition_count: number;
       replication_factor: number;
       retention?: components["schemas"]["TopicRetention"] | null;
@@ -1803,6 +1874,7 @@ export interface components {
       users: components["schemas"]["User"][];
     };
     WaitingLetters: {
+      progress?: components["schemas"]["LetterProgress"][];
       progress_group: string;
       ranges: components["schemas"]["LetterRange"][];
       topic_id: string;
