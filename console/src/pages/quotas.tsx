@@ -65,16 +65,14 @@ function EditQuota({ quota }: { quota?: Api["Quota"] }) {
         </Row>
       )}
       <div class="halves">
-        {keys.map(({ key, title, unit }) => (
-          <Field
-            key={key}
-            label={title}
-            name={key}
-            hint={unit}
-            {...(!takesUnit(key) && { type: "number", min: 0, step: "any" })}
-            defaultValue={quota?.values[key]?.toString()}
-          />
-        ))}
+        {keys.map(({ key, title, unit }) => {
+          const field = { label: title, name: key, hint: unit, defaultValue: quota?.values[key]?.toString() };
+          return takesUnit(key) ? (
+            <Field key={key} {...field} />
+          ) : (
+            <Field key={key} {...field} type="number" min={0} step="any" />
+          );
+        })}
       </div>
       {!quota && <Check label="Exact names: blanks, commas and * are part of them" name="exact" />}
     </FormDialog>
