@@ -67,7 +67,7 @@ export async function previewSteps() {
     await send("Start moves");
     await sees("refused", alert);
     await button("Preview", dialog).waitFor();
-    const { partitions } = await rest("GET /v1/topics/{name}", { path });
+    const { partitions } = await rest("GET /v1/partitions", { query: { topic: path.name } });
     assert.deepEqual(new Set(partitions.flatMap((one) => one.target ?? one.replicas)), new Set([1]));
     await rest("DELETE /v1/topics/{name}", { path });
   });
