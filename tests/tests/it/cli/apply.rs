@@ -198,7 +198,7 @@ fn a_plan_with_a_mistake_changes_nothing(operator: &Operator) {
     for (entry, cause) in [
         (
             "[topics.x]\nconfigs.segment.ms = 9\nconfigs.no.such = 1",
-            "line 4: unknown",
+            "line 4: Unknown topic config name",
         ),
         (
             "[topics.x.configs]\n'retention.ms' = '1GB'",
