@@ -95,7 +95,7 @@ fn retention_waits_for_groups_up_to_the_limit() {
     assert_eq!(logs.matches(lost).count(), 2, "{lost}");
 
     // A share group counts too, and the slowest group decides. It starts with the held records, and not at the end.
-    let both = "--set retention.hold.groups=billing,g --delete retention.hold.bytes --yes";
+    let both = "--set retention.hold.groups=billing,g --delete retention.hold.bytes";
     tiered.alter("jobs", both);
     consume(&tools, "jobs", 2_000);
     wait_for_start(&tiered, "jobs", 2_000);
@@ -107,7 +107,7 @@ fn retention_waits_for_groups_up_to_the_limit() {
     share_group::consume(&tools, 1_000, &[]);
     wait_for_start(&tiered, "jobs", 3_000);
 
-    let off = "--set remote.storage.enable=false --set remote.log.delete.on.disable=true --yes";
+    let off = "--set remote.storage.enable=false --set remote.log.delete.on.disable=true";
     tiered.alter("archive", off);
     wait_for("the tier to be off", DEADLINE, || {
         let logs = BROKERS.map(|broker| cluster.log(broker)).concat();
