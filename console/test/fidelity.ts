@@ -129,7 +129,7 @@ await step("an Avro record is encoded and decoded with an outside registry", asy
       body: JSON.stringify({ schema }),
     },
   );
-  assert.equal(((await registered.json()) as { id: number }).id, 1);
+  assert.match(await registered.text(), /"id":1\b/);
   await visit("schemas");
   await sees("schema-registry.built-in");
   await visit("topics/samples?tab=schemas");

@@ -84,7 +84,10 @@ export async function queueSteps() {
     await row("sand").waitFor();
     assert.deepEqual([await row("paint").count(), await row("").count()], [2, 3]);
   });
+  await deadLetterTopicSteps();
+}
 
+async function deadLetterTopicSteps() {
   await step("a dead-letter topic shows reasons and progress, and fits the window", async () => {
     await visit("topics/dlq.jobs");
     await sees(/sent or skipped.*reason 7/, row("sand").locator(".letter"));
