@@ -45,7 +45,7 @@ await step("check a source, and create a mirror", async () => {
 
 await step("the mirror's page has its numbers and its settings", async () => {
   await follow("Settings");
-  await sees(process.env.CHRONIK_TEST_SOURCE ?? "", tile("Source"));
+  await sees((process.env.CHRONIK_TEST_SOURCE ?? "").replaceAll(",", ", "), tile("Source"));
   await seesSoon(/^\d{4}-/, tile("Last sync"));
   await seesSoon(/^0$/, tile("Lag"));
   await sees(/^2$/, tile("Topics"));
