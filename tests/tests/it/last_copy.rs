@@ -144,6 +144,32 @@ fn folders_that_return_after_a_start_without_them_serve_again() {
 }
 
 #[test]
+fn a_group_reads_the_records_that_reuse_the_offsets_of_lost_ones() {
+    let options =
+        Options::one_controller().with_setting("CHRONIK_GATEWAY_OFFSETS_TOPIC__PARTITIONS", 1);
+    let mut cluster = Cluster::start_with("rewound-group", options);
+    let operator = Operator::of(&cluster);
+    let topic = json!({"name": "one", "assignments": [[1]]});
+    cluster.rest().create_topic_in_the_end(&topic, DEADLINE);
+    cluster.rest().wait_until_healthy("one", DEADLINE);
+    write(&cluster, "one", 0, 5);
+    let move_to_end = "group reset g --topic one --to-latest --create --execute --yes";
+    operator.chronik(move_to_end);
+    exchange_folders(&mut cluster, &["broker-1"]);
+    wait_for_plan(&cluster, json!([["one", "empty", 0]]));
+    operator.chronik("partition recover one --allow-empty --yes");
+    assert_continues(&cluster, "one", 0);
+    let position = || {
+        let line = "group reset g --topic one --to-current --dry-run --export";
+        operator.run(line).output_of_success(line)
+    };
+    assert_eq!(position().trim(), "one,0,0");
+    operator.chronik(move_to_end);
+    assert_eq!(position().trim(), "one,0,10");
+    cluster.stop();
+}
+
+#[test]
 fn a_partition_continues_from_its_one_surviving_replica() {
     let mut cluster = Cluster::start_with("survivor", Options::one_controller());
     let operator = Operator::of(&cluster);

@@ -47,7 +47,7 @@ fn what_destroys_needs_a_yes(cluster: &Cluster) {
     for line in [
         "topic delete orders",
         "topic alter-config orders --set retention.ms=1",
-        "group reset g --topic orders --to-latest --execute",
+        "group reset g --topic orders --to-latest --create --execute",
         "user delete u",
         "quota delete --user u",
         "acl remove --user u --topic orders --consumer --group g",

@@ -70,6 +70,7 @@ fn bad_manifests_are_named_and_rebuilt_and_the_rest_is_restored() {
     wait_for_backup(&tiered, "new9");
     assert_oldest_backups_are_deleted(&tiered, "new9");
     wait_until_seen_as_lost(&operator, "tier restore");
+    operator.assert_fails("tier restore", "confirm with --yes");
     let restored = operator.run("tier restore --yes");
     assert!(!restored.success, "{restored:?}");
     for text in [
@@ -119,6 +120,10 @@ fn a_topic_moves_with_its_offsets_and_its_old_cluster_follows_it() {
         .start_another("tier-move-2", small(&tiered.relay, &[]));
     let operator = Operator::of(&other);
     operator.chronik(&format!("tier mount {id} --take-over --dry-run"));
+    operator.assert_fails(
+        &format!("tier mount {id} --take-over"),
+        "confirm with --yes",
+    );
     tiered.relay.set(|request| {
         if request.is("PUT", "manifest") {
             error(412, "PreconditionFailed", "")
