@@ -146,6 +146,7 @@ await step("move a partition, and look at the tier", async () => {
   await sees("uploading", row("orders"));
 });
 
+await previewSteps();
 await lagSteps();
 
 await step("watch a broker die", async () => {
@@ -186,7 +187,6 @@ await step("delete a topic only by its name", async () => {
   await sees("1 topic");
 });
 
-await previewSteps();
 await queueSteps();
 await guideStep();
 

@@ -50,6 +50,7 @@ export async function previewSteps() {
     await rest("PATCH /v1/balancer", { body: { mode: "heal" } });
     await submit("Save", { "Exclude more topics": "orders" });
     assert.equal((await rest("GET /v1/balancer", {})).mode, "heal");
+    await rest("PATCH /v1/balancer", { body: { mode: "full" } });
   });
 
   await step("a rebalance shows its total", async () => {
