@@ -58,6 +58,7 @@ await step("nothing is green while the source is down", async () => {
   await seesSoon("copying", row("orders").locator(".warn"));
   await sees(/\w/, row("orders").locator("[data-title=Reason]"));
   await seesSoon("active", heading.locator(".warn"));
+  await sees("≥ 0", tile("Lag"));
 });
 
 await step("the copy goes on when the source is back", async () => {

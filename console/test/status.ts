@@ -32,8 +32,8 @@ async function commit(group: string, topic: string, offsets: number[]) {
 /** Machines differ in their fonts. This one comes with Chromium, and is wide. */
 async function assertTablesFit() {
   await page.evaluate(() => (document.body.style.fontFamily = "DejaVu Sans"));
-  const table = main.locator(".table").first();
-  assert.equal(await table.evaluate((element) => element.scrollWidth - element.clientWidth), 0);
+  for (const table of await main.locator(".table").all())
+    assert.equal(await table.evaluate((element) => element.scrollWidth - element.clientWidth), 0);
   await page.evaluate(() => (document.body.style.fontFamily = ""));
 }
 
@@ -93,9 +93,9 @@ export async function outageSteps() {
   await step("the overview counts the partitions that take no writes", async () => {
     await visit("");
     await seesSoon(/\d/, tile("Partitions online").locator(".alarming"));
-    const { partition_count: all, offline_partition_count: offline } = await rest("GET /v1/cluster", {});
-    assert.ok(offline && offline >= 2);
-    await seesSoon(`${all - 2} of ${all}`, tile("Partitions online"));
+    const { partitions } = await rest("GET /v1/partitions", {});
+    const online = partitions.filter(({ replicas }) => replicas.length === 3 || !replicas.includes(3));
+    await seesSoon(`${online.length} of ${partitions.length}`, tile("Partitions online"));
     await seesSoon(/^–$/, tile("On disk"));
     await seesSoon(/^late.*incomplete/, row("", main.getByRole("region", { name: "Groups by lag" })).first());
   });

@@ -9,7 +9,7 @@ import { Confirm } from "../ui/form";
 import { Facts, Heading, Loaded, Tabs } from "../ui/parts";
 import { type Column, Filters, LongTable, PagedTable, TextFilter, usePages } from "../ui/table";
 import { CreateMirror, EditMirror, SwitchMirror } from "./dialogs";
-import { Findings, Partitions, seconds, stateOf } from "./parts";
+import { Findings, mirrorLag, Partitions, seconds, stateOf } from "./parts";
 
 /** While a leader does not respond, 0 is not known to be true. */
 const lostOffsets = ({ lost_offsets, unknown_count }: Api["MirrorProgress"]) =>
@@ -18,7 +18,7 @@ const lostOffsets = ({ lost_offsets, unknown_count }: Api["MirrorProgress"]) =>
 const PROGRESS: Column<Api["Mirror"] | Api["MirrorTopic"]>[] = [
   { title: "State", cell: stateOf },
   { title: "Partitions", style: "number", cell: ({ progress }) => count(progress.partition_count) },
-  { title: "Lag", style: "number", hint: "In offsets", cell: ({ progress }) => count(progress.lag_offsets) },
+  { title: "Lag", style: "number", hint: "In offsets", cell: (one) => mirrorLag(one, one.progress.lag_offsets) },
   {
     title: "Behind",
     style: "number",
@@ -151,7 +151,7 @@ export function Mirror({ id }: { id: string }) {
               of={{
                 Topics: count(mirror.topic_count),
                 Partitions: count(mirror.progress.partition_count),
-                Lag: count(mirror.progress.lag_offsets),
+                Lag: mirrorLag(mirror, mirror.progress.lag_offsets),
                 Behind: seconds(mirror.progress.lag_seconds),
                 "Lost offsets": lostOffsets(mirror.progress),
                 "Rate limit": mirror.bytes_per_second ? byteRate(mirror.bytes_per_second) : "None",

@@ -1,7 +1,7 @@
 // What the pages and dialogs of mirrors share: states, findings, and the table of partitions.
 
 import type { Api } from "../api/client";
-import { count, duration, exact } from "../format";
+import { count, duration, exact, type Maybe } from "../format";
 import { Badge, Notice, type Tone, topicLink } from "../ui/parts";
 import { type Column, LongTable } from "../ui/table";
 
@@ -25,6 +25,11 @@ function isImpaired({ progress, reason, partitions = [], findings = [] }: Statef
     partitions.some((one) => one.reason) ||
     findings.some((one) => one.severity === "blocker")
   );
+}
+
+/** Without contact, the source may have any number of newer records. */
+export function mirrorLag(of: Stateful, lag: Maybe) {
+  return lag != null && of.state !== "stopped" && isImpaired(of) ? `≥ ${count(lag)}` : count(lag);
 }
 
 export function stateOf(of: Stateful) {
@@ -57,7 +62,7 @@ const PARTITIONS: Column<Api["MirrorPartition"] & { topic: string }>[] = [
   { title: "State", cell: stateOf },
   { title: "End offset", style: "number", cell: (one) => exact(one.end_offset) },
   { title: "At the source", style: "number", cell: (one) => exact(one.source_end_offset) },
-  { title: "Lag", style: "number", cell: (one) => count(one.lag_offsets) },
+  { title: "Lag", style: "number", cell: (one) => mirrorLag(one, one.lag_offsets) },
   { title: "Behind", style: "number", cell: (one) => seconds(one.lag_seconds) },
   { title: "Last contact", style: "number", cell: (one) => seconds(one.contact_seconds) },
   { title: "Reason", style: "prose", cell: (one) => one.reason ?? "" },

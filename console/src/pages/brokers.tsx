@@ -49,7 +49,7 @@ function memory(usage?: Api["ProcessUsage"] | null) {
 const BROKERS: Column<Broker>[] = [
   { title: "Broker", cell: (broker) => brokerLink(broker.broker_id) },
   { title: "State", style: "wraps", cell: brokerState },
-  { title: "Address", cell: (broker) => broker.rpc_address },
+  { title: "Address", style: "wraps", cell: (broker) => broker.rpc_address },
   { title: "Rack", cell: (broker) => broker.rack },
   { title: "Leaders", style: "number", cell: (broker) => count(broker.leader_count) },
   { title: "Replicas", style: "number", cell: (broker) => count(broker.replica_count) },
@@ -79,8 +79,8 @@ function brokerAddresses({ listener, form, value }: Api["BrokerAddresses"]) {
 
 const GATEWAYS: Column<Api["Gateway"] & { stats?: Api["GatewayStats"] }>[] = [
   { title: "Gateway", style: "name", cell: (gateway) => gateway.gateway_id },
-  { title: "Kafka endpoints", cell: (gateway) => gateway.endpoints.map(endpoint) },
-  { title: "Broker addresses", cell: (gateway) => gateway.broker_addresses?.map(brokerAddresses) },
+  { title: "Kafka endpoints", style: "wraps", cell: (gateway) => gateway.endpoints.map(endpoint) },
+  { title: "Broker addresses", style: "wraps", cell: (gateway) => gateway.broker_addresses?.map(brokerAddresses) },
   { title: "Rack", cell: (gateway) => gateway.rack },
   { title: "Connections", style: "number", cell: ({ stats }) => count(stats?.connection_count) },
   { title: "Requests", style: "number", cell: ({ stats }) => rate(stats?.requests_per_second) },

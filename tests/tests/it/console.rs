@@ -69,6 +69,7 @@ fn a_mirror_is_created_switched_and_deleted() {
         ["source", "down"] => source.kill_9("gateway-1"),
         ["source", "up"] => {
             source.start_service("gateway-1");
+            source.wait_until_ready("gateway-1", DEADLINE);
             numbered::write(&source, "orders", 3, 2);
         }
         _ => panic!("unknown order: {order:?}"),
