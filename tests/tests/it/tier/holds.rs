@@ -36,9 +36,11 @@ fn wait_for_health(tiered: &TieredCluster, is_healthy: bool, parts: &[&str]) {
     });
 }
 
-/// Reads `count` records as a member of `billing`, and commits them. Without the hold, it would start at the end.
-fn consume(tools: &KafkaTools, topic: &str, count: u64) {
-    let line = format!("--topic {topic} --group billing --max-messages {count}");
+/// Reads `count` records as a member of `billing`, and commits them.
+fn consume(tools: &KafkaTools, topic: &str, count: u64, reset: &str) {
+    let line = format!(
+        "--topic {topic} --group billing --max-messages {count} --command-property auto.offset.reset={reset}"
+    );
     let printed = tools.ok(CONSOLE_CONSUMER, &words(&line));
     assert_eq!(printed.lines().count() as u64, count);
 }
@@ -73,7 +75,8 @@ fn retention_waits_for_groups_up_to_the_limit() {
 
     for topic in TOPICS {
         wait_for_start(&tiered, topic, 0);
-        consume(&tools, topic, 1_001);
+        // Without the hold, the new group would start at the end.
+        consume(&tools, topic, 1_001, "latest");
         wait_for_start(&tiered, topic, 1_000);
     }
     wait_for_health(&tiered, true, &[]);
@@ -97,7 +100,8 @@ fn retention_waits_for_groups_up_to_the_limit() {
     // A share group counts too, and the slowest group decides. It starts with the held records, and not at the end.
     let both = "--set retention.hold.groups=billing,g --delete retention.hold.bytes";
     tiered.alter("jobs", both);
-    consume(&tools, "jobs", 2_000);
+    // The limit has overtaken the committed offset, so the consumer's own setting decides.
+    consume(&tools, "jobs", 2_000, "earliest");
     wait_for_start(&tiered, "jobs", 2_000);
     let described = tiered.operator().run("topic describe jobs").stdout;
     let slowest_first =
