@@ -109,6 +109,35 @@ async function produceSteps() {
   });
 }
 
+async function retentionSteps() {
+  await step("the list shows retention, and sets internal topics apart", async () => {
+    await createTopic("prices", { partition_count: 1, configs: { "cleanup.policy": "compact" } });
+    await visit("topics");
+    await sees("7 d or 2 KiB", row("parcels"));
+    await sees(/^\s*compacted$/, row("prices").locator("[data-title=Retention]"));
+    await sees(/^4$/, row("parcels").locator("[data-title=Records]"));
+    assert.equal(await row("_schemas").count(), 0);
+    await field("Internal topics", main).check();
+    await sees("internal", row("_schemas"));
+    await follow("_schemas");
+    await sees("compacted", tile("Retention"));
+    await row("parcels-value").getByRole("button").first().click();
+    await button("Next", dialog).waitFor();
+    const changes = page.getByRole("button", { name: /^(Produce|Delete|Add partitions)/ });
+    assert.deepEqual(await changes.allTextContents(), []);
+    await button("Close", dialog).click();
+  });
+
+  await step("a retention that does not apply is marked", async () => {
+    await visit("topics");
+    await button("Create topic").click();
+    await submit("Create", { Name: "rates", Partitions: "1", Cleanup: "compact", Retention: "24h" });
+    await sees("retention.ms has no effect", page.locator(".toast"));
+    await follow("Configs");
+    await sees("no effect", row(/^retention\.ms/).locator(".badge"));
+  });
+}
+
 export async function topicSteps() {
   await produceSteps();
 
@@ -148,32 +177,7 @@ export async function topicSteps() {
     await button("Close", dialog).click();
   });
 
-  await step("the list shows retention, and sets internal topics apart", async () => {
-    await createTopic("prices", { partition_count: 1, configs: { "cleanup.policy": "compact" } });
-    await visit("topics");
-    await sees("7 d or 2 KiB", row("parcels"));
-    await sees(/^\s*compacted$/, row("prices").locator("[data-title=Retention]"));
-    await sees(/^4$/, row("parcels").locator("[data-title=Records]"));
-    assert.equal(await row("_schemas").count(), 0);
-    await field("Internal topics", main).check();
-    await sees("internal", row("_schemas"));
-    await follow("_schemas");
-    await sees("compacted", tile("Retention"));
-    await row("parcels-value").getByRole("button").first().click();
-    await button("Next", dialog).waitFor();
-    const changes = page.getByRole("button", { name: /^(Produce|Delete|Add partitions)/ });
-    assert.deepEqual(await changes.allTextContents(), []);
-    await button("Close", dialog).click();
-  });
-
-  await step("a retention that does not apply is marked", async () => {
-    await visit("topics");
-    await button("Create topic").click();
-    await submit("Create", { Name: "rates", Partitions: "1", Cleanup: "compact", Retention: "24h" });
-    await sees("retention.ms has no effect", page.locator(".toast"));
-    await follow("Configs");
-    await sees("no effect", row(/^retention\.ms/).locator(".badge"));
-  });
+  await retentionSteps();
 
   await step("on a phone, a record is on the first screen", async () => {
     await page.setViewportSize({ width: 360, height: 700 });
