@@ -159,7 +159,8 @@ fn a_resource_without_configs_removes_its_fact() {
             "security-revision",
             "balancer",
             "decided/ID",
-            "decided-group/a/b"
+            "decided-group/a/b",
+            "deleted-schemas-topic"
         ]
     );
 }
