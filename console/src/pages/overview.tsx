@@ -1,5 +1,6 @@
 // The first page: health, traffic, and where to look next.
 
+import type { Api } from "../api/client";
 import { usePoll } from "../api/poll";
 import { bytes, count } from "../format";
 import { link } from "../router";
@@ -25,16 +26,26 @@ function Share({ all, failed, href }: { all: number; failed: number; href: strin
   );
 }
 
+function OnlinePartitions({ cluster }: { cluster: Api["Cluster"] }) {
+  // Health has just asked the brokers, so it can know of more.
+  const reported = useProblems()?.find(({ kind }) => kind === "partitions-offline")?.count ?? 0;
+  const offline = Math.max(reported, cluster.offline_partition_count ?? cluster.leaderless_partition_count);
+  const href = link(["partitions"], offline ? { state: "offline" } : {});
+  return <Share all={cluster.partition_count} failed={offline} href={href} />;
+}
+
+const underReplicated = ({ under_replicated_partition_count: degraded }: Api["Cluster"]) => (
+  <a href={link(["partitions"], { state: "under-replicated" })} class={degraded ? "alarming" : undefined}>
+    {count(degraded)}
+  </a>
+);
+
 export function Overview() {
   const polled = usePoll("GET /v1/cluster", {});
   const cluster = polled.data;
   const stats = usePoll("GET /v1/stats", {}).data?.cluster;
   const topics = usePoll("GET /v1/stats/topics", { query: { sort: "bytes-in", ...WITHOUT_INTERNAL, page_size: 5 } });
   const groups = usePoll("GET /v1/groups", { query: { sort: "lag", page_size: 5 } });
-  // Health has just asked the brokers, so it can know of more.
-  const reported = useProblems()?.find(({ kind }) => kind === "partitions-offline")?.count ?? 0;
-  const offline = Math.max(reported, cluster?.offline_partition_count ?? cluster?.leaderless_partition_count ?? 0);
-  const degraded = cluster?.under_replicated_partition_count;
   return (
     <>
       <Heading title="Overview">
@@ -54,18 +65,8 @@ export function Overview() {
           "Brokers up": cluster && (
             <Share all={cluster.broker_count} failed={cluster.fenced_broker_count} href={link(["brokers"])} />
           ),
-          "Partitions online": cluster && (
-            <Share
-              all={cluster.partition_count}
-              failed={offline}
-              href={link(["partitions"], offline ? { state: "offline" } : {})}
-            />
-          ),
-          "Under-replicated": cluster && (
-            <a href={link(["partitions"], { state: "under-replicated" })} class={degraded ? "alarming" : undefined}>
-              {count(degraded)}
-            </a>
-          ),
+          "Partitions online": cluster && <OnlinePartitions cluster={cluster} />,
+          "Under-replicated": cluster && underReplicated(cluster),
           Topics: <a href={link(["topics"])}>{count(topics.data?.total_count)}</a>,
           Groups: <a href={link(["groups"])}>{count(stats?.group_count)}</a>,
           "On disk": bytes(stats?.disk_bytes),
