@@ -2,10 +2,11 @@
 
 use axum::Router;
 use axum::http::Method;
+use chronik_proto::v1;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
-use crate::common::{FakeBroker, Group, until};
+use crate::common::{FakeBroker, Group};
 use crate::rest::{call, refusal, router};
 
 const CHANGED: &str = "409 changed";
@@ -13,7 +14,7 @@ const MOVES: &str = "/v1/reassignments";
 const REBALANCE: &str = "/v1/rebalance";
 
 /// Runs the steps with three brokers that lead their partitions, but never finish a move. The balancer is off.
-async fn with_brokers(steps: impl AsyncFnOnce(&Router)) {
+async fn with_brokers(steps: impl AsyncFnOnce(&Router, &Group)) {
     let group = Group::start_with(1, 600_000).await;
     let controller = group.controller(group.leader().await);
     let mut brokers = Vec::new();
@@ -33,7 +34,7 @@ async fn with_brokers(steps: impl AsyncFnOnce(&Router)) {
         .map(|one| one.lead_all(controller.feed().subscribe()));
     tokio::select! {
         _ = join_all(leading) => panic!("the brokers ended"),
-        () = steps(&router) => {}
+        () = steps(&router, &group) => {}
     }
 }
 
@@ -60,7 +61,7 @@ async fn running_moves(router: &Router) -> Vec<Value> {
 
 #[tokio::test]
 async fn a_change_is_refused_for_a_later_topic_or_another_state() {
-    with_brokers(async |router| {
+    with_brokers(async |router, _| {
         let earlier = create_on_first_broker(router, "t", 1).await;
         call(router, Method::DELETE, "/v1/topics/t", "").await;
         let present = create_on_first_broker(router, "t", 1).await;
@@ -101,7 +102,7 @@ async fn a_change_is_refused_for_a_later_topic_or_another_state() {
 
 #[tokio::test]
 async fn a_rebalance_spares_excluded_topics_and_makes_only_the_moves_of_its_preview() {
-    with_brokers(async |router| {
+    with_brokers(async |router, _| {
         create_on_first_broker(router, "early", 6).await;
         let spared = send(router, Method::POST, REBALANCE, json!({"dry_run": true})).await;
         assert_eq!(
@@ -144,16 +145,25 @@ async fn a_rebalance_spares_excluded_topics_and_makes_only_the_moves_of_its_prev
 
 #[tokio::test]
 async fn only_the_end_of_a_decommission_stops_its_moves() {
-    with_brokers(async |router| {
+    with_brokers(async |router, group| {
         create_on_first_broker(router, "t", 1).await;
         let other = json!({"name": "other", "assignments": [[2]]});
         send(router, Method::POST, "/v1/topics", other).await;
         let drain = "/v1/brokers/1/drain";
         send(router, Method::POST, drain, json!({"decommission": true})).await;
-        let moves = until("the move of the drain", async || {
-            Some(running_moves(router).await).filter(|moves| !moves.is_empty())
-        })
-        .await;
+        // The drain waits for sizes, which these brokers do not report. So its move is requested for it.
+        let request = v1::AlterReassignmentsRequest {
+            changes: vec![v1::ReassignmentChange {
+                topic: "t".to_owned(),
+                target: Some(v1::BrokerList {
+                    broker_ids: vec![3],
+                }),
+                ..Default::default()
+            }],
+            cause: v1::reassignment::Cause::Drain.into(),
+            ..Default::default()
+        };
+        group.admin(0).alter_reassignments(request).await.unwrap();
         let move_to_first =
             |topic| json!({"partitions": [{"topic": topic, "partition": 0, "replicas": [1]}]});
         for (method, uri, body) in [
@@ -177,7 +187,7 @@ async fn only_the_end_of_a_decommission_stops_its_moves() {
             let detail = problem["detail"].as_str().unwrap();
             assert!(detail.contains("`chronik broker undrain 1`"), "{detail}");
         }
-        assert_eq!(running_moves(router).await, moves);
+        assert_eq!(running_moves(router).await, [json!(["t", 0, [3]])]);
 
         send(router, Method::DELETE, drain, Value::Null).await;
         send(router, Method::POST, MOVES, move_to_first("other")).await;
