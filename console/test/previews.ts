@@ -19,6 +19,11 @@ async function withResponse(url: RegExp, respond: (url: string) => object, body:
 }
 
 export async function previewSteps() {
+  await changedElsewhereSteps();
+  await resultSteps();
+}
+
+async function changedElsewhereSteps() {
   await step("an edit of the retention needs the value that it showed", async () => {
     await createTopic(path.name, { partition_count: 1, configs: { "retention.ms": "3600000" } });
     await visit("topics/shown?tab=configs&search=retention.ms");
@@ -72,7 +77,9 @@ export async function previewSteps() {
     assert.deepEqual(new Set(partitions.flatMap((one) => one.target ?? one.replicas)), new Set([1]));
     await rest("DELETE /v1/topics/{name}", { path });
   });
+}
 
+async function resultSteps() {
   await step("an election counts its successes, and lists its failures", async () => {
     await button("Close", dialog).click();
     const result = (partition: number, detail?: string) => ({ topic: "t", partition, problem: detail && { detail } });
