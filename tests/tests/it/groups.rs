@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::process::InteractiveProcess;
-use chronik_tests::tools::{franz_go, run_franz_go, words};
+use chronik_tests::tools::{franz_go, python, run, run_franz_go, words};
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
@@ -186,8 +186,22 @@ fn a_killed_member_is_replaced_after_its_session_timeout() {
     drop(members.remove(0));
     wait_for_sharing(&mut members, 4);
     members.remove(0).leave();
+    static_members_that_return_with_a_further_topic_get_its_partitions(&cluster);
     cluster.assert_sound();
     cluster.stop();
+}
+
+fn static_members_that_return_with_a_further_topic_get_its_partitions(cluster: &Cluster) {
+    for topic in ["old", "new"] {
+        cluster.rest().create_topic(topic, 2, 3, json!({}));
+    }
+    let bootstrap = cluster.bootstrap();
+    let arguments = [bootstrap.as_str(), "static", "old", "new"];
+    let finished = run(&mut python("static_members.py", &arguments), "", DEADLINE);
+    assert_eq!(
+        finished.output_of_success("static_members.py"),
+        "old old\nnew,new,old old\nnew,old new,old\n"
+    );
 }
 
 #[test]

@@ -509,3 +509,30 @@ fn to_tier_error<E: ProvideErrorMetadata + Error + 'static>(
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_object_that_will_expire_needs_the_setting() {
+        let rule = Some(r#"expiry-date="Fri, 01 Jan 2100 00:00:00 GMT", rule-id="old""#);
+        let check = |config: BucketConfig, expiration: Option<&str>| {
+            S3Backend::new(config, "records".to_owned(), String::new()).check_expiration(expiration)
+        };
+        assert_eq!(check(BucketConfig::default(), None), Ok(()));
+        assert_eq!(check(BucketConfig::default(), Some("")), Ok(()));
+        let refusal = check(BucketConfig::default(), rule)
+            .unwrap_err()
+            .to_string();
+        assert!(
+            refusal.contains("bucket.allow-expiring-objects"),
+            "{refusal}"
+        );
+        let allowing = BucketConfig {
+            allow_expiring_objects: true,
+            ..BucketConfig::default()
+        };
+        assert_eq!(check(allowing, rule), Ok(()));
+    }
+}

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use chronik_fuzz::held_bytes;
 use chronik_proto::v1;
+use chronik_service::memory::MemoryNeeds;
 use chronik_types::id::BrokerId;
 
 use super::partition::PartitionFetchParams;
@@ -313,4 +314,22 @@ fn a_session_forgets_the_denials_of_topics_that_it_no_longer_has() {
     smaller.forgotten = vec![other.key];
     let next = running(&sessions, smaller, now);
     assert!(next.fetch.broker_sessions.conditions.denied.is_empty());
+}
+
+#[test]
+fn the_sessions_get_an_eighth_of_the_memory_budget() {
+    let within = |bytes: usize| {
+        let needs = MemoryNeeds {
+            least_bytes: 0,
+            base_bytes: 0,
+        };
+        FetchSessions::within(MemoryBudget::new(Some(bytes), needs))
+    };
+    let now = Instant::now();
+    for (count, has_session) in [(10, true), (11, false)] {
+        let sessions = within(8 * 10 * PARTITION_BYTES);
+        let session_id = begin(&sessions, count, now);
+        assert_eq!(session_id != 0, has_session, "{count} partitions");
+    }
+    assert_eq!(within(1 << 31).lock().partitions_max, PARTITIONS_MAX);
 }
