@@ -42,9 +42,23 @@ pub fn check_ready(http: &Rest) -> Result<(), String> {
 
 /// Makes the data folder of a controller from a backup.
 pub fn restore_controller(binary: &Path, config: &Path, backup: &Path) -> Finished {
-    let mut command = Command::new(binary);
-    command.args(["controller", "restore", "--revive-rights", "--from"]);
-    command.arg(backup).arg("--config").arg(config);
+    const REVIVE_RIGHTS: &str = "--revive-rights";
+    let restore = || {
+        let mut command = Command::new(binary);
+        command.args(["controller", "restore"]);
+        command
+    };
+    let mut command = restore();
+    // The program of a recorded release may lack the flag.
+    let help = run(restore().arg("--help"), "", RESTORE_DEADLINE);
+    if help.stdout.contains(REVIVE_RIGHTS) {
+        command.arg(REVIVE_RIGHTS);
+    }
+    command
+        .arg("--from")
+        .arg(backup)
+        .arg("--config")
+        .arg(config);
     run(&mut command, "", RESTORE_DEADLINE)
 }
 
