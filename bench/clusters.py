@@ -416,7 +416,8 @@ class Chronik(Cluster):
         return self.launch_service([one for one in self.processes if one["role"] == "broker"][at])
 
     def launch_service(self, service: Mapping[str, Any]) -> int:
-        environment = {**os.environ, **self.setup.chronik_environment}
+        # As under the launcher, the folder may be on a RAM disk.
+        environment = {**os.environ, "CHRONIK_ALLOW_VOLATILE_DATA": "true", **self.setup.chronik_environment}
         return self.launch([service["binary"], *service["arguments"]], Path(service["log"]), environment)
 
     def restart_services(self, role: str, after_each: Callable[[], None]) -> None:

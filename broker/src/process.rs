@@ -6,7 +6,7 @@
 mod floor;
 mod parts;
 mod settings;
-mod storage;
+pub(crate) mod storage;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

@@ -6,6 +6,7 @@ use anyhow::Context;
 use chronik_service::process::ServiceRunner;
 
 use crate::config::{Args, ENV_PREFIX};
+use crate::process::storage::check_folders;
 use crate::process::{BrokerEnvironment, start};
 
 /// Runs the broker until it ends, or until a signal stops the process.
@@ -18,6 +19,7 @@ pub fn run(args: Args) -> ExitCode {
         Err(exit_code) => return exit_code,
     };
     program.run(config, |config, stop| async move {
+        check_folders(&config).context("cannot start")?;
         let started = start(config, BrokerEnvironment::default(), stop.clone());
         match started.await.context("cannot start")? {
             Some(running) => running.run_until(stop).await,

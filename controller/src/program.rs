@@ -7,7 +7,9 @@ use std::process::ExitCode;
 use anyhow::Context;
 use chronik_controller_core::backup;
 use chronik_controller_metadata::config::{Args, Config, ENV_PREFIX, OfflineTask};
+use chronik_controller_metadata::db::FILE_NAME;
 use chronik_rest::console::ConsoleAssets;
+use chronik_service::data_folder::check_new_folders;
 use chronik_service::process::ServiceRunner;
 
 /// Runs a controller until it ends or is stopped by a signal. If `args` name a task, runs that instead.
@@ -30,11 +32,18 @@ pub fn run(args: Args, console: ConsoleAssets) -> ExitCode {
         None => {}
     }
     program.run(config, |config, stop| async move {
+        check_folder(&config).context("cannot start")?;
         let running = crate::start(config, console)
             .await
             .context("cannot start")?;
         running.run_until(stop).await
     })
+}
+
+/// Fails if a new database would be on a volatile file system.
+fn check_folder(config: &Config) -> anyhow::Result<()> {
+    let folder = config.data_dir.as_path();
+    check_new_folders(&folder.join(FILE_NAME), [folder])
 }
 
 /// Tasks print their result instead of logging it, because an operator waits for it.
@@ -55,6 +64,7 @@ fn run_task(task: impl Future<Output = anyhow::Result<()>>) -> ExitCode {
 }
 
 async fn restore(config: &Config, from: &Path, revives_rights: bool) -> anyhow::Result<()> {
+    check_folder(config)?;
     let restored = backup::restore(config, from, revives_rights).await?;
     let text = format!(
         "controller {} has cluster {} at revision {} in {}: {} topics, from backup {}.\n\

@@ -7,6 +7,8 @@ start_engine() {
     mount --types tmpfs tmpfs /run
     ip link set lo up
     export DOCKER_HOST=unix:///run/docker.sock DOCKER_CONFIG=$WORK/client
+    # For the services that tests start without a container.
+    export CHRONIK_ALLOW_VOLATILE_DATA=true
     echo "{\"deprecated-key-path\": \"$WORK/key.json\"}" >"$WORK/daemon.json"
     # Engines from version 23 on have no key, and refuse the setting.
     dockerd --version | grep -q ' 20\.' || echo '{}' >"$WORK/daemon.json"

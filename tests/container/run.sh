@@ -31,7 +31,8 @@ run_inside() {
 [ "$$" != 1 ] || [ "${1:-}" != --inside ] || run_inside "${@:2}"
 [ "$(id -u)" = 0 ] || { echo "$0 needs root for the Docker engine" >&2 && exit 64; }
 program=$(realpath -e "${CHRONIK_BIN_DIR:-${CARGO_TARGET_DIR:-$root/target}/release}/chronik")
-WORK=$(mktemp -d -t chronik-test-container-XXXXXX)
+# The services of the compose files refuse volumes on a tmpfs, which /tmp often is.
+WORK=$(mktemp -d -p /var/tmp chronik-test-container-XXXXXX)
 export WORK
 trap 'rm -rf "$WORK"' EXIT
 CARGO_TARGET_DIR=$WORK/source/target CHRONIK_PROGRAM=$program CHRONIK_IMAGE_TAG=packaged \

@@ -100,6 +100,7 @@ class FixedPorts(WithImage):
         run("docker network create samples")
         self.addCleanup(attempt, "docker network rm samples")
         machine = f"--network samples -v {folder}:/etc/chronik:ro --tmpfs /var/lib:uid=65532 -e {SMALL_RESERVE}"
+        machine += " -e CHRONIK_ALLOW_VOLATILE_DATA=true"
         containers = []
         for role, number in machines:
             name = f"{role}-{number}"

@@ -17,13 +17,15 @@ from tools import WORK, refusal, run, wait_until
 CONTROL, BALANCER, OUTSIDE_HOST = "10.200.0.254", "10.201.0.100", "kafka.outside.test"
 S3 = f"http://{CONTROL}:8333"
 NO_INSTANCE_ROLE = [{"name": "AWS_EC2_METADATA_DISABLED", "value": "true"}]
+# This list replaces the one in values.yaml.
+VARIABLES = [*NO_INSTANCE_ROLE, {"name": "CHRONIK_ALLOW_VOLATILE_DATA", "value": "true"}]
 VALUES = {
     "security": {"enabled": True},
     "external": {"enabled": True, "host": OUTSIDE_HOST, "port": 443},
     "bucket": {"url": "s3://records", "endpoint": S3, "region": "us-east-1", "credentialsSecret": "bucket"},
     "monitoring": {"dashboards": {"enabled": True}},
-    "controller": {"env": NO_INSTANCE_ROLE},
-    "broker": {"env": NO_INSTANCE_ROLE, "config": {"tier": {"upload-after-ms": 5000}}},
+    "controller": {"env": VARIABLES},
+    "broker": {"env": VARIABLES, "config": {"tier": {"upload-after-ms": 5000}}},
 }
 # The cluster has neither operator. Their objects are only rendered, and the test does what they ask for.
 FOR_OPERATORS = {

@@ -164,7 +164,8 @@ class Chart(unittest.TestCase):
         contents = make_secrets(objects, self.folder())
         mount(spec, contents | {"chronik-controller": objects["ConfigMap/chronik-controller"]["data"]}, root)
         arguments = [word.replace("/etc/", f"{root}/etc/") for word in restore["args"]]
-        said = refusal(lambda: run(PROGRAM, *arguments, "--data-dir", root, env=environment(restore)))
+        variables = environment(restore) | {"CHRONIK_ALLOW_VOLATILE_DATA": "true"}
+        said = refusal(lambda: run(PROGRAM, *arguments, "--data-dir", root, env=variables))
         self.assertIn("is not empty", said)
 
     def test_an_identity_provider_reaches_controllers_and_gateways(self) -> None:

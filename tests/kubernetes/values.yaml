@@ -1,6 +1,8 @@
 # The chart's defaults, fitted to three small nodes.
 image: { tag: first, pullPolicy: Never }
 controller:
+  # The volumes are folders of the checkout, on any file system.
+  env: [{ name: CHRONIK_ALLOW_VOLATILE_DATA, value: "true" }]
   antiAffinity: soft
   stopCheckSeconds: 20
   storage: { size: 1Gi }
@@ -9,6 +11,7 @@ controller:
     topic-defaults: { consumer-offsets-partition-count: 3 }
     balancer: { interval-ms: 1000, settle-ms: 3000 }
 broker:
+  env: [{ name: CHRONIK_ALLOW_VOLATILE_DATA, value: "true" }]
   antiAffinity: soft
   stopCheckSeconds: 20
   storage: { size: 1Gi }

@@ -53,7 +53,8 @@ run_inside() {
 [ "$$" != 1 ] || [ "${1:-}" != --inside ] || run_inside "${@:2}"
 [ "$(id -u)" = 0 ] || { echo "$0 needs root for the Docker engine" >&2 && exit 64; }
 files=$(realpath -e "${1:?usage: run.sh FOLDER}")
-WORK=$(mktemp -d -t chronik-test-release-XXXXXX)
+# The services of the compose files refuse volumes on a tmpfs, which /tmp often is.
+WORK=$(mktemp -d -p /var/tmp chronik-test-release-XXXXXX)
 trap 'rm -rf "$WORK"' EXIT
 mkdir -p "$WORK"/{files,source,client/cli-plugins}
 cp "$files"/chronik* "$WORK/files/"

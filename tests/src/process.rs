@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 use crate::wait::{holds, wait_for, within};
 
 const EXIT_DEADLINE: Duration = Duration::from_secs(60);
+/// The temporary folder may be on a tmpfs or in a container. Children get this variable unless a test sets or removes it.
+pub const ALLOW_VOLATILE_DATA: &str = "CHRONIK_ALLOW_VOLATILE_DATA";
 
 /// Makes the kernel kill the process when the thread that started it ends, so that a killed test runner leaves no
 /// processes behind.
@@ -89,6 +91,12 @@ pub struct OwnChild(pub Child);
 
 impl OwnChild {
     pub fn spawn(command: &mut Command) -> Self {
+        if command
+            .get_envs()
+            .all(|(name, _)| name != ALLOW_VOLATILE_DATA)
+        {
+            command.env(ALLOW_VOLATILE_DATA, "true");
+        }
         let child = dies_with_us(command)
             .spawn()
             .unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));

@@ -7,12 +7,19 @@ use anyhow::Context;
 use chronik_broker_replication::disk::blocking;
 use chronik_broker_replication::memory::MemoryPools;
 use chronik_os::open_files_limit;
+use chronik_service::data_folder::check_new_folders;
 use chronik_storage::{Disk, Storage, StorageConfig};
 
 use crate::config::Config;
 
 /// In the data folder.
 pub(super) const STORAGE_FOLDER: &str = "storage";
+
+/// Fails if this is the first start, and the data or the WAL would be on a volatile file system.
+pub(crate) fn check_folders(config: &Config) -> anyhow::Result<()> {
+    let folders = std::iter::once(config.data_dir.as_path()).chain(config.wal_dir.as_deref());
+    check_new_folders(&config.data_dir.join(STORAGE_FOLDER), folders)
+}
 
 /// How many segment files may be open for later use: at most half of the process's limit.
 fn open_files_max(limit: u64) -> usize {

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use chronik_os::{Signal, Tie};
+use chronik_service::data_folder::ALLOW_VOLATILE_DATA;
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -253,6 +254,8 @@ fn spawn(spec: &ProcessSpec) -> anyhow::Result<(Child, Tie)> {
     let mut command = Command::new(&spec.program.binary);
     command
         .args(spec.program.arguments(&spec.config))
+        // A local cluster is for trying and testing, so it runs in any folder.
+        .env(ALLOW_VOLATILE_DATA, "true")
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)

@@ -64,6 +64,17 @@ async fn an_exit_is_reported_with_its_code_and_log() {
 }
 
 #[tokio::test]
+async fn services_may_keep_their_data_on_any_file_system() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut processes = ProcessSupervisor::new();
+    let body = format!("printenv {ALLOW_VOLATILE_DATA}");
+    let spec = script(folder.path(), "broker-1", ProcessRole::Broker, &body);
+    processes.start(spec.clone()).unwrap();
+    within("an exit", processes.next_exit()).await;
+    assert_eq!(read_last_lines(&spec.log, 5), ["true"]);
+}
+
+#[tokio::test]
 async fn stopping_a_role_leaves_the_others_running() {
     let folder = tempfile::tempdir().unwrap();
     let mut processes = ProcessSupervisor::new();

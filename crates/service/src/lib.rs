@@ -3,6 +3,7 @@
 
 pub mod accepting;
 pub mod config;
+pub mod data_folder;
 mod exposition;
 pub mod http;
 pub mod http_client;

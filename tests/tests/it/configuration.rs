@@ -7,8 +7,9 @@ use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::process::OwnChild;
+use chronik_tests::process::{ALLOW_VOLATILE_DATA, OwnChild};
 use chronik_tests::rest::Rest;
+use chronik_tests::tools::run;
 use chronik_tests::wait::{holds, wait_for};
 use chronik_tests::{program, project_root};
 use serde_json::Value;
@@ -241,6 +242,47 @@ fn a_file_in_another_encoding_is_refused_with_what_to_do() {
         said.contains("broker.toml") && said.contains("save it as UTF-8"),
         "{said}"
     );
+}
+
+#[test]
+fn only_new_data_on_a_volatile_file_system_is_refused() {
+    let memory = tempfile::tempdir_in("/dev/shm").expect("/dev/shm is writable");
+    let folder = memory.path().join("data");
+    let options =
+        Options::smallest().with_setting("CHRONIK_BROKER_STORAGE__WAL_FILE_SIZE_BYTES", 1 << 20);
+    let mut cluster = Cluster::start_with("volatile", options);
+    for (service, arguments) in [
+        ("broker-1", "broker"),
+        ("controller-1", "controller"),
+        ("controller-1", "controller restore --from -"),
+    ] {
+        let mut command = program("chronik");
+        command
+            .args(arguments.split(' '))
+            .env_remove(ALLOW_VOLATILE_DATA);
+        command
+            .arg("--config")
+            .arg(&cluster.service(service).config);
+        let finished = run(command.arg("--data-dir").arg(&folder), "", DEADLINE);
+        let said = format!("{}{}", finished.stdout, finished.stderr);
+        assert!(!finished.success && !folder.exists(), "{arguments}: {said}");
+        for part in ["is on tmpfs", ALLOW_VOLATILE_DATA] {
+            assert!(said.contains(part), "{arguments}: {said}");
+        }
+    }
+    // The first start creates the folder, and the second needs no permission for it.
+    let path = folder.to_str().expect("the path is ASCII");
+    for is_allowed in ["true", "false"] {
+        cluster.stop_service("broker-1");
+        let settings = [
+            ("CHRONIK_BROKER_DATA_DIR", path),
+            (ALLOW_VOLATILE_DATA, is_allowed),
+        ];
+        cluster.start_service_with("broker-1", &settings);
+        cluster.wait_until_ready("broker-1", DEADLINE);
+    }
+    cluster.assert_no_panic();
+    cluster.stop();
 }
 
 #[test]

@@ -39,7 +39,8 @@ struct Engine {
 
 impl Engine {
     fn start(compose_file: PathBuf) -> Self {
-        let folder = tempfile::tempdir().expect("the temporary folder is writable");
+        // The services refuse volumes on a tmpfs, which /tmp often is.
+        let folder = tempfile::tempdir_in("/var/tmp").expect("/var/tmp is writable");
         let path = |name: &str| folder.path().join(name);
         let log = std::fs::File::create(path("dockerd.log")).expect("the folder is writable");
         let errors = log.try_clone().expect("a file can be shared");

@@ -1,6 +1,6 @@
 //! Finds out which file system a folder is on, and what the risk is on one that is not supported.
 //!
-//! Invariant: only ext4 and XFS count as supported. A broker starts on any other one, with a warning.
+//! Invariant: only ext4 and XFS count as supported. A broker that runs on any other one logs a warning.
 
 use std::path::Path;
 
@@ -51,9 +51,7 @@ pub fn unsupported_reason(name: &str) -> Option<&'static str> {
 
 fn detect_and_warn_if_unsupported(path: &Path) -> Option<String> {
     let folder = path.display();
-    // A new folder will be on the file system of its parent.
-    let existing = path.ancestors().find(|folder| folder.exists());
-    let file_system = chronik_os::file_system_name(existing.unwrap_or(Path::new(".")))
+    let file_system = chronik_service::data_folder::file_system_of(path)
         .inspect_err(|error| debug!(%folder, %error, "cannot find out the file system of a folder"))
         .ok()?;
     if let Some(risk) = unsupported_reason(&file_system) {
