@@ -31,8 +31,9 @@ mkdir upper work system
 mount -t overlay overlay -o lowerdir=/,upperdir=upper,workdir=work system
 rm -rf system/usr/sbin/policy-rc.d system/etc/fstab system/etc/systemd/system/*
 printf '[Unit]\\nDescription=Nothing\\n' >system/etc/systemd/system/nothing.target
-mkdir -p system/etc/systemd/system.conf.d
-printf '[Manager]\\nDefaultEnvironment=CHRONIK_ALLOW_VOLATILE_DATA=true\\n' >system/etc/systemd/system.conf.d/overlay.conf
+settings=system/etc/systemd/system.conf.d
+mkdir -p "$settings"
+printf '[Manager]\\nDefaultEnvironment=CHRONIK_ALLOW_VOLATILE_DATA=true\\n' >"$settings/overlay.conf"
 exec systemd-nspawn --quiet --directory=system --boot --private-network --register=no --keep-unit --console=pipe \
     --link-journal=no --timezone=off --resolv-conf=off --machine=chronik-release --bind-ro="$WORK/files:/srv" \
     -- --unit=nothing.target

@@ -21,8 +21,9 @@ mount -t tmpfs none "$1"
 mkdir "$1/upper" "$1/work" "$1/system"
 mount -t overlay overlay -o "lowerdir=/,upperdir=$1/upper,workdir=$1/work" "$1/system"
 printf '[Unit]\nDescription=Nothing\n' >"$1/system/etc/systemd/system/nothing.target"
-mkdir -p "$1/system/etc/systemd/system.conf.d"
-printf '[Manager]\nDefaultEnvironment=CHRONIK_ALLOW_VOLATILE_DATA=true\n' >"$1/system/etc/systemd/system.conf.d/overlay.conf"
+settings="$1/system/etc/systemd/system.conf.d"
+mkdir -p "$settings"
+printf '[Manager]\nDefaultEnvironment=CHRONIK_ALLOW_VOLATILE_DATA=true\n' >"$settings/overlay.conf"
 rm -f "$1/system/usr/sbin/policy-rc.d"
 exec systemd-nspawn --quiet --directory="$1/system" --boot --private-network --register=no --keep-unit \
     --console=pipe --link-journal=no --timezone=off --resolv-conf=off --machine=chronik-test \

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use crate::wait::{holds, wait_for, within};
 
 const EXIT_DEADLINE: Duration = Duration::from_secs(60);
-/// The temporary folder may be on a tmpfs or in a container. Children get this variable unless a test sets or removes it.
+/// Children get this variable unless a test sets or removes it, because the temporary folder may be a tmpfs.
 pub const ALLOW_VOLATILE_DATA: &str = "CHRONIK_ALLOW_VOLATILE_DATA";
 
 /// Makes the kernel kill the process when the thread that started it ends, so that a killed test runner leaves no
