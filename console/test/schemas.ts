@@ -1,7 +1,7 @@
 // A subject of the built-in registry from its first version to its deletion. access.ts runs these steps.
 
 import assert from "node:assert/strict";
-import { button, dialog, field, fill, follow, main, row, sees, send, step, submit, tile, visit } from "./browser";
+import { button, dialog, field, fill, follow, main, page, row, sees, send, step, submit, tile, visit } from "./browser";
 
 const MARKUP = "<img src=x>";
 const ID = { name: "id", type: "long" };
@@ -48,7 +48,14 @@ async function setLevelsAndDelete() {
   await button("Delete subject").click();
   await submit("Delete");
   await button("Delete subject for good").click();
-  await submit("Delete for good", { "Type its name to confirm": "orders-value" });
+  // As if another user had registered and deleted a version since the dialog opened.
+  const versions = /orders-value\/versions\?deleted=true$/;
+  await page.route(versions, (route) => route.fulfill({ json: [99] }));
+  await fill({ "Type its name to confirm": "orders-value" });
+  await button("Delete for good", dialog).click();
+  await sees("the subject has new versions", dialog.getByRole("alert"));
+  await page.unroute(versions);
+  await submit("Delete for good");
   await sees("No schemas yet.");
   await button("Set global level").click();
   await submit("Save", { Level: "FORWARD" });

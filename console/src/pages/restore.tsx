@@ -20,7 +20,7 @@ const COLUMNS: Column<Api["ForgottenTopic"]>[] = [
 ];
 
 function Decisions({ plan }: { plan: Api["ForgottenTopics"] }) {
-  const topics = plan.topics.map(({ topic_id }) => ({ topic_id }));
+  const topics = plan.topics.map(({ topic_id, fingerprint }) => ({ topic_id, fingerprint }));
   const decide = (keep_restored: boolean) => () =>
     call("POST /v1/recovery/topics", { body: { topics, keep_restored, resume_deletions: true } });
   const done = "Retention and compaction have resumed.";

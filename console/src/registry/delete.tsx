@@ -11,16 +11,26 @@ interface Props {
   subject: string;
   /** Undefined for the whole subject. */
   version?: number;
+  /** For the whole subject: the versions that its page shows. */
+  all?: number[];
   isDeleted: boolean;
   mode?: string;
   aclRefusal: AclRefusal;
 }
 
-export function DeleteButton({ subject, version, isDeleted, mode, aclRefusal }: Props) {
+/** Confluent's API takes no condition for a deletion, so the console compares the versions itself. */
+async function checkSameVersions(subject: string, all: number[]) {
+  const present = await registry<number[]>("GET", ["subjects", subject, "versions"], { flags: ["deleted"] });
+  if (present.some((version) => !all.includes(version)))
+    throw new Error("Nothing was deleted: the subject has new versions. Look at them first.");
+}
+
+export function DeleteButton({ subject, version, all, isDeleted, mode, aclRefusal }: Props) {
   const isWhole = version === undefined;
   const what = isWhole ? `subject ${shown(subject)}` : `version ${version} of ${shown(subject)}`;
   const how = isDeleted ? " for good" : "";
   const action = async () => {
+    if (all && isDeleted) await checkSameVersions(subject, all);
     const path = ["subjects", subject, ...(isWhole ? [] : ["versions", version])];
     await registry("DELETE", path, { flags: isDeleted ? ["permanent"] : [] });
     if (isWhole && isDeleted) location.hash = link(["schemas"]);

@@ -30,14 +30,14 @@ async function loadSubject(subject: string, signal: AbortSignal): Promise<{ foun
   return { found: { subject, all, live: new Set(live), latest, ...rules, ownLevel: own?.compatibilityLevel } };
 }
 
-function Actions({ of: { subject, live, latest, mode, ownLevel }, global }: { of: State; global: Rules }) {
+function Actions({ of: { subject, all, live, latest, mode, ownLevel }, global }: { of: State; global: Rules }) {
   const aclRefusal = useAclRefusal({ subject });
   return (
     <>
       <Opens label="Set level" refusal={refusalOf(mode) ?? aclRefusal("alter_configs")}>
         <SetLevel subject={subject} level={ownLevel} globalLevel={global.level} />
       </Opens>
-      <DeleteButton subject={subject} isDeleted={live.size === 0} mode={mode} aclRefusal={aclRefusal} />
+      <DeleteButton subject={subject} all={all} isDeleted={live.size === 0} mode={mode} aclRefusal={aclRefusal} />
       <Opens label="New version" refusal={refusalOf(mode, "register") ?? aclRefusal("write")} style="primary">
         <Register latest={latest} />
       </Opens>

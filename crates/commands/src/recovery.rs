@@ -271,6 +271,7 @@ pub async fn recover_topics(command: RecoverTopicsArgs) -> anyhow::Result<()> {
     let chosen = |row: &ForgottenTopic| ChosenTopic {
         topic_id: row.topic_id,
         name: command.name.clone(),
+        fingerprint: row.fingerprint.clone(),
     };
     let body = NewTopicRecoveries {
         topics: rows.iter().map(chosen).collect(),
@@ -308,6 +309,8 @@ pub async fn recover_groups(command: RecoverGroupsArgs) -> anyhow::Result<()> {
     if !steps.show_plan(&plan)? {
         return Ok(());
     }
+    let pinned = |row: &ForgottenGroup| Some((row.name.clone(), row.fingerprint.clone()?));
+    let fingerprints = plan.groups.iter().filter_map(pinned).collect();
     let verb = if keep_restored { "give up" } else { "recover" };
     let what = format!(
         "{verb} the configs of {}",
@@ -319,6 +322,7 @@ pub async fn recover_groups(command: RecoverGroupsArgs) -> anyhow::Result<()> {
             GROUPS,
             NewGroupRecoveries {
                 groups: names,
+                fingerprints,
                 keep_restored,
             },
         )

@@ -113,6 +113,9 @@ pub struct ForgottenTopic {
     pub later_configs: BTreeMap<String, String>,
     /// Why the topic cannot come back as it was.
     pub obstacle: Option<String>,
+    /// For a change that is planned on this response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fingerprint: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -134,6 +137,9 @@ pub struct ChosenTopic {
     pub topic_id: Uuid,
     /// Another name for a missing topic.
     pub name: Option<String>,
+    /// From the plan. The request is refused if the plan would now show other configs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fingerprint: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -150,12 +156,18 @@ pub struct ForgottenGroup {
     pub configs: BTreeMap<String, String>,
     /// All that it has in the backup.
     pub restored_configs: BTreeMap<String, String>,
+    /// For a change that is planned on this response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fingerprint: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewGroupRecoveries {
     pub groups: Vec<String>,
+    /// From the plan, by group. The request is refused if the plan would now show other configs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub fingerprints: BTreeMap<String, String>,
     /// Leave the configs as the backup has them.
     #[serde(default)]
     pub keep_restored: bool,

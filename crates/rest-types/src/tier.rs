@@ -135,6 +135,9 @@ pub struct NewRestore {
     /// Give groups their newest offsets, even if output that they had written before is lost.
     #[serde(default)]
     pub latest_offsets: bool,
+    /// From a dry run. The request is refused if it would now use another backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fingerprint: Option<String>,
     /// Only show what would happen.
     #[serde(default)]
     pub dry_run: bool,
@@ -154,6 +157,9 @@ pub struct Restored {
     pub left_out: Vec<LeftOutTopic>,
     /// What is lost, or differs from the other cluster.
     pub warnings: Vec<String>,
+    /// For a change that is planned on this response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fingerprint: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -173,6 +179,9 @@ pub struct NewBucketRepair {
     /// Accept the losses.
     #[serde(default)]
     pub force: bool,
+    /// From a dry run. The request is refused if it would now lose something else.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fingerprint: Option<String>,
     /// Only show what would happen.
     #[serde(default)]
     pub dry_run: bool,
@@ -184,6 +193,9 @@ pub struct BucketRepair {
     pub changes: Vec<String>,
     /// If there are any, the request needs `force`.
     pub losses: Vec<String>,
+    /// For a change that is planned on this response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fingerprint: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

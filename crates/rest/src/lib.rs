@@ -3,6 +3,7 @@
 pub mod error;
 mod json;
 pub mod openapi;
+pub mod preview;
 
 pub mod audit;
 pub mod bearer;

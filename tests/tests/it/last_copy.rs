@@ -11,12 +11,22 @@ use chronik_tests::operator::Operator;
 use chronik_tests::tools::{run, words};
 use chronik_tests::wait::{holds, wait_for};
 use chronik_tests::{log_files, program};
+use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::share_groups::consume;
 
 const DEADLINE: Duration = Duration::from_secs(90);
 const CONTROLLER: &str = "controller-1";
+
+fn assert_stale_plan_is_refused(cluster: &Cluster, path: &str, body: &Value) {
+    let response = cluster.rest().ask(Method::POST, path, Some(body));
+    let refusal = response.expect("REST answers").body.to_string();
+    assert!(
+        refusal.contains("no longer matches the configs"),
+        "{refusal}"
+    );
+}
 
 fn create(cluster: &Cluster, topic: &str, replicas: u32, configs: Value) {
     cluster.rest().create_topic(topic, 1, replicas, configs);
@@ -326,6 +336,15 @@ fn topics_that_a_restored_backup_lacks_come_back_with_their_records() {
     let operator = Operator::of(&cluster);
     wait_for_health(&cluster, "newer-0 on broker 1");
 
+    let plan = cluster.rest().get("/v1/recovery/topics").unwrap();
+    let row = |name: &str| {
+        let mut rows = plan["topics"].as_array().unwrap().iter();
+        rows.find(|row| row["name"] == name).unwrap()
+    };
+    let stale =
+        json!({"topic_id": row("short")["topic_id"], "fingerprint": row("newer")["fingerprint"]});
+    assert_stale_plan_is_refused(&cluster, "/v1/recovery/topics", &json!({"topics": [stale]}));
+
     // Retention runs, but only where an operator has accepted the backup's.
     operator.chronik("topic recover short --keep-restored --yes");
     wait_for("retention", DEADLINE, || {
@@ -394,6 +413,8 @@ fn a_share_group_keeps_the_configs_that_a_restored_backup_lacks() {
         "group recover set-again --yes",
         "no reachable broker has forgotten configs",
     );
+    let stale = json!({"groups": ["g"], "fingerprints": {"g": "of other configs"}});
+    assert_stale_plan_is_refused(&cluster, "/v1/recovery/groups", &stale);
     operator.chronik("group recover kept --keep-restored --yes");
     operator.chronik("group recover --all --yes");
     wait_for("the configs", DEADLINE, || {

@@ -8,6 +8,7 @@ use chronik_controller_core::holdings::fetch_holdings;
 use chronik_controller_core::rpc::decisions::DecisionsRpc;
 use chronik_controller_metadata::command::decision::{GroupRecovery, OperatorDecision};
 use chronik_rest::error::{ApiError, JsonBody};
+use chronik_rest::preview::{check_fingerprint, fingerprint};
 use chronik_rest_types::{ForgottenGroup, ForgottenGroups, NewGroupRecoveries};
 use chronik_types::resource_configs::ResourceKind;
 
@@ -20,13 +21,14 @@ pub async fn list_forgotten_groups(State(api): State<AdminApiState>) -> Json<For
     let image = api.controller.image();
     let holdings = fetch_holdings(&api.controller, &image, Vec::new(), PLAN_TIMEOUT).await;
     let found = holdings.forgotten_group_configs(&image).into_iter();
-    let groups = found.map(|(name, configs)| ForgottenGroup {
-        name: name.to_owned(),
-        configs: configs.clone(),
-        restored_configs: image
-            .resource_configs
-            .get(ResourceKind::Group, name)
-            .clone(),
+    let groups = found.map(|(name, configs)| {
+        let restored = image.resource_configs.get(ResourceKind::Group, name);
+        ForgottenGroup {
+            name: name.to_owned(),
+            configs: configs.clone(),
+            restored_configs: restored.clone(),
+            fingerprint: Some(fingerprint((configs, restored))),
+        }
     });
     Json(ForgottenGroups {
         groups: groups.collect(),
@@ -50,7 +52,13 @@ pub async fn recover_groups(
     for name in &body.groups {
         let missing =
             || conflict_error(format!("no broker has forgotten configs of group '{name}'"));
-        plan.groups.push(found.remove(name).ok_or_else(missing)?);
+        let group = found.remove(name).ok_or_else(missing)?;
+        check_fingerprint(
+            &format!("the configs of group '{name}'"),
+            body.fingerprints.get(name).map(String::as_str),
+            group.fingerprint.as_deref(),
+        )?;
+        plan.groups.push(group);
     }
     let recoveries = plan.groups.iter().map(|one| GroupRecovery {
         group: one.name.clone(),

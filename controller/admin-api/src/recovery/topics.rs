@@ -9,6 +9,7 @@ use chronik_controller_core::rpc::decisions::DecisionsRpc;
 use chronik_controller_metadata::command::decision::OperatorDecision;
 use chronik_controller_metadata::recovery::topics::{self, find_forgotten_topics};
 use chronik_rest::error::{ApiError, JsonBody};
+use chronik_rest::preview::{check_fingerprint, fingerprint};
 use chronik_rest_types::{ChosenTopic, ForgottenTopic, ForgottenTopics, NewTopicRecoveries};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::topic_name::{self, CONSUMER_OFFSETS, TRANSACTION_STATE};
@@ -60,7 +61,12 @@ pub async fn recover_topics(
         .collect();
     let with_logs = fetch_holdings(&api.controller, &image, groups, PLAN_TIMEOUT).await;
     let (mut topics, mut recoveries) = (Vec::new(), Vec::new());
-    for ChosenTopic { topic_id, name } in body.topics {
+    for ChosenTopic {
+        topic_id,
+        name,
+        fingerprint: previewed,
+    } in body.topics
+    {
         let Some(one) = found.remove(&topic_id) else {
             return Err(conflict_error(format!(
                 "no broker has forgotten changes of topic {topic_id}"
@@ -80,7 +86,10 @@ pub async fn recover_topics(
             }
         }
         let name = name.as_deref().unwrap_or(&one.topic.name);
-        topics.push(forgotten_topic_to_dto(&image, &one, name));
+        let topic = forgotten_topic_to_dto(&image, &one, name);
+        let what = format!("the configs of topic '{}'", one.topic.name);
+        check_fingerprint(&what, previewed.as_deref(), topic.fingerprint.as_deref())?;
+        topics.push(topic);
         recoveries.push(one.plan_recovery(&image, &with_logs, name, is_partial));
     }
     let decision = if body.keep_restored {
@@ -120,13 +129,15 @@ fn forgotten_topic_to_dto(
     let is_taken = image
         .topic_by_name(name)
         .is_some_and(|other| other.topic_id != topic_id);
+    let later_configs = found.configs_changed_since_restore(image);
     ForgottenTopic {
         topic_id: topic_id.0,
         name: name.to_owned(),
         missing_count: found.forgotten.missing.len(),
         moved_count: found.forgotten.moved.len(),
         configs: found.forgotten.configs.clone(),
-        later_configs: found.configs_changed_since_restore(image),
+        fingerprint: Some(fingerprint((&found.forgotten.configs, &later_configs))),
+        later_configs,
         obstacle: is_taken
             .then(|| "another topic has this name".to_owned())
             .or_else(|| found.config_conflict(image)),

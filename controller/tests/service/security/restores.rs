@@ -84,10 +84,14 @@ async fn the_bucket_gets_and_gives_no_credential_and_no_role() {
             "{response}"
         );
     }
+    let (status, refusal) = restore(r#"{"force": true, "fingerprint": "of another backup"}"#).await;
+    assert_eq!(status.as_u16(), 409, "{refusal}");
     assert_eq!(count(&new.controller(0).image(), ResourceKind::Acl), 0);
+    let previewed = response["fingerprint"].as_str().unwrap();
+    let pinned = json!({"force": true, "fingerprint": previewed}).to_string();
     // The restore goes on to wait for the broker, which serves nothing.
     let image = tokio::select! {
-        response = restore(r#"{"force": true}"#) => panic!("{response:?}"),
+        response = call(&rest, Method::POST, "/v1/tier/restore", &pinned) => panic!("{response:?}"),
         image = new.image(0, "the topic", |image| !image.topics.is_empty()) => image,
     };
     let kinds = [

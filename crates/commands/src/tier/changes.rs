@@ -109,8 +109,9 @@ impl MountArgs {
 
 impl TierRestoreArgs {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let body = |cluster_id, dry_run| NewRestore {
-            cluster_id,
+        let body = |fingerprint, dry_run| NewRestore {
+            cluster_id: self.cluster.clone(),
+            fingerprint,
             read_only: self.read_only,
             force: self.force,
             latest_offsets: self.latest_offsets,
@@ -118,18 +119,17 @@ impl TierRestoreArgs {
             dry_run,
         };
         let restored = async {
-            let mut cluster = self.cluster.clone();
+            let mut fingerprint = None;
             if !self.read_only {
-                let preview = |dry_run| body(self.cluster.clone(), dry_run);
+                let preview = |dry_run| body(None, dry_run);
                 let render = |plan: &Restored| render_restored(plan, true);
                 let plan = self
                     .change
                     .confirm_takeover("restore", preview, render)
                     .await?;
-                // The default could be another cluster by now.
-                cluster = cluster.or(plan.map(|plan| plan.cluster_id));
+                fingerprint = plan.and_then(|plan| plan.fingerprint);
             }
-            let body = |dry_run| body(cluster.clone(), dry_run);
+            let body = |dry_run| body(fingerprint.clone(), dry_run);
             let is_plan = self.change.dry_run;
             self.change
                 .execute_and_print("restore", body, |response| {
@@ -148,13 +148,16 @@ impl TierRestoreArgs {
 
 impl BucketChangeFlags {
     pub(crate) async fn run(self, route: &str, topic: Option<String>) -> anyhow::Result<()> {
-        let body = |dry_run| NewBucketRepair {
+        let body = |fingerprint, dry_run| NewBucketRepair {
             topic: topic.clone(),
             force: self.force,
+            fingerprint,
             dry_run,
         };
+        let mut fingerprint = None;
         if !self.change.dry_run && !self.change.consent.yes {
-            let plan: RestResponse<BucketRepair> = self.change.post(route, &body(true)).await?;
+            let plan: RestResponse<BucketRepair> =
+                self.change.post(route, &body(None, true)).await?;
             if plan.changes.is_empty() {
                 return print_response(&self.change.access, &plan, render_bucket_changes);
             }
@@ -164,7 +167,9 @@ impl BucketChangeFlags {
                 "nothing was changed, as a loss needs --force"
             );
             self.change.consent.require_confirmation("Continue?")?;
+            fingerprint = plan.body.fingerprint;
         }
+        let body = |dry_run| body(fingerprint.clone(), dry_run);
         self.change
             .execute_and_print(route, body, render_bucket_changes)
             .await

@@ -6,6 +6,7 @@ use std::process::Command;
 use chronik_tests::tiered::{delete_records, wait_for_upload};
 use chronik_tests::tools::run_ok;
 use chronik_types::clock::now_ms;
+use reqwest::Method;
 
 use super::*;
 
@@ -53,7 +54,18 @@ fn a_log_that_is_behind_the_bucket_takes_no_writes_until_an_operator_chooses_a_h
 
     let take_back = format!("tier take-back {TAKEN_BACK} --yes");
     operator.assert_fails(&take_back, "the last copy of offsets 100 to 299");
-    operator.chronik(&format!("{take_back} --force"));
+    let post = |body: Value| {
+        let rest = tiered.cluster.rest();
+        let response = rest.ask(Method::POST, "/v1/tier/take-back", Some(&body));
+        response.expect("REST answers")
+    };
+    let plan = post(json!({"topic": TAKEN_BACK, "dry_run": true})).body;
+    // The preview does not show the losses of the first topic.
+    for (topic, status) in [(RECOVERED, 409), (TAKEN_BACK, 200)] {
+        let response =
+            post(json!({"topic": topic, "force": true, "fingerprint": plan["fingerprint"]}));
+        assert_eq!(response.status, status, "{response:?}");
+    }
     let recover = format!("partition recover {TAKEN_BACK} --yes");
     operator.assert_fails(&recover, "names no partition");
     write(&tiered.cluster, TAKEN_BACK, 1_000, 250);

@@ -8,6 +8,7 @@ use chronik_tests::tiered::runbooks::{
 };
 use chronik_tests::tiered::{outcomes, wait_until_seen_as_lost};
 use chronik_tests::tools::run_franz_go;
+use reqwest::Method;
 
 use super::*;
 
@@ -95,6 +96,21 @@ fn bad_manifests_are_named_and_rebuilt_and_the_rest_is_restored() {
     let stray = format!("{}{:020}-{:016}.log", tiered.prefix("good"), 500, 0);
     tiered.s3.put(&stray, b"records");
     wait_for("the stray object to be old enough", DEADLINE, || {
+        let refusal = operator.run("tier purge good --yes").stderr;
+        holds(refusal.contains("last copy of offset 500"), refusal)
+    });
+    let purge = |body: Value| {
+        let rest = tiered.cluster.rest();
+        let response = rest.ask(Method::POST, "/v1/tier/purge", Some(&body));
+        response.expect("REST answers")
+    };
+    let plan = purge(json!({"topic": "good", "dry_run": true})).body;
+    // The object grows after the preview.
+    tiered.s3.put(&stray, b"more records");
+    let refusal =
+        purge(json!({"topic": "good", "force": true, "fingerprint": plan["fingerprint"]}));
+    assert_eq!(refusal.status, 409, "{refusal:?}");
+    wait_for("the grown object to be old enough", DEADLINE, || {
         let refusal = operator.run("tier purge good --yes").stderr;
         holds(refusal.contains("last copy of offset 500"), refusal)
     });
