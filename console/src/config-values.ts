@@ -22,6 +22,14 @@ const PART = /(\d+(?:\.\d+)?)\s*([a-z]+)\s*/gi;
 const isInteger = (text: string) => /^[+-]?\d+$/.test(text);
 const isLimit = (name: string) => name === "retention.ms" || name === "retention.bytes";
 const LOWER_DELETES = ["retention.hold.bytes", "min.compaction.lag.ms", "delete.retention.ms"];
+const NEEDED_POLICIES: Record<string, string> = {
+  "retention.ms": "delete",
+  "retention.bytes": "delete",
+  "retention.hold.groups": "delete",
+  "retention.hold.bytes": "delete",
+  "min.compaction.lag.ms": "compact",
+  "delete.retention.ms": "compact",
+};
 const isTrue = (text: string) => text.toLowerCase() === "true";
 
 /** The items of a list, such as the groups in `retention.hold.groups`. */
@@ -57,8 +65,10 @@ export function meaning(name: string, value: string): string | undefined {
   return /^\d{1,15}$/.test(value) ? format?.(Number(value)) : undefined;
 }
 
-/** Both values are plain. */
-export function canDelete(name: string, old: string, wanted: string): boolean {
+/** Both values are plain. `inForce` is the topic's `cleanup.policy`, if it is known. */
+export function canDelete(name: string, old: string, wanted: string, inForce?: string): boolean {
+  const needed = NEEDED_POLICIES[name];
+  if (needed && inForce !== undefined && !inForce.includes(needed)) return false;
   if (isLimit(name)) return BigInt(wanted) >= 0n && (BigInt(old) < 0n || BigInt(wanted) < BigInt(old));
   if (LOWER_DELETES.includes(name)) return BigInt(wanted) < BigInt(old);
   if (name === "retention.hold.groups") return itemsOf(old).some((group) => !itemsOf(wanted).includes(group));

@@ -296,6 +296,10 @@ void test("configs take units, and a change that can delete records is recognize
   const deletes = ["30", "604800000", "-1"].map((wanted) => canDelete("retention.ms", "604800000", wanted));
   assert.deepEqual(deletes, [true, false, false]);
   assert.equal(canDelete("min.compaction.lag.ms", "60000", "0"), true);
+  assert.equal(canDelete("min.compaction.lag.ms", "60000", "0", "delete"), false);
+  const byPolicy = ["compact", "compact,delete"].map((policy) => canDelete("retention.ms", "60000", "30", policy));
+  assert.deepEqual(byPolicy, [false, true]);
+  assert.equal(canDelete("cleanup.policy", "compact", "delete", "compact"), true);
   assert.equal(canDelete("cleanup.policy", "compact", "compact,delete"), true);
   assert.equal(canDelete("cleanup.policy", "compact,delete", "compact"), false);
   const lifts = ["", "audit", "bill,audit", "audit, billing,new"].map((wanted) =>

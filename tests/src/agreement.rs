@@ -134,12 +134,14 @@ fn stored_part(mut view: Value) -> Value {
         fields.remove("offline_partition_count");
     }
     for (list, field) in [
+        ("brokers", "leader_count"),
         ("brokers", "version"),
         ("controllers", "is_up"),
         ("gateways", "broker_addresses"),
         ("gateways", "rest_url"),
         ("partitions", "catch_ups"),
         ("partitions", "offline"),
+        ("topics", "offline_count"),
     ] {
         for item in view
             .get_mut(list)

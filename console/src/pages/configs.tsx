@@ -17,11 +17,15 @@ const isOwn = (config: Config) => config.source === "topic";
 interface ShownTopic {
   name: string;
   topic_id?: string | null;
+  /** Its `cleanup.policy`, which decides whether a limit deletes records. */
+  policy?: string;
 }
 
-/** The route refuses the change unless the topic and the old value are those that the dialog shows. */
-async function change({ name, topic_id }: ShownTopic, config: Config, value: string | null) {
-  const body = { configs: { [config.name]: value }, expected: { [config.name]: config.value } };
+/** The route refuses the change unless the topic, its policy and the old value are those that the dialog shows. */
+async function change({ name, topic_id, policy }: ShownTopic, config: Config, value: string | null) {
+  const expected = { [config.name]: config.value };
+  if (policy !== undefined) expected["cleanup.policy"] ??= policy;
+  const body = { configs: { [config.name]: value }, expected };
   try {
     await call("PATCH /v1/topics/{name}/configs", { path: { name }, query: { topic_id: topic_id ?? undefined }, body });
   } catch (error) {
@@ -47,7 +51,7 @@ function Edit({ topic, config }: { topic: ShownTopic; config: Config }) {
   const shown = (value: string) => meaning(name, value) ?? (value || "none");
   const action = async () => {
     const value = plainValue(name, typed);
-    if (!risk && canDelete(name, config.value.trim(), value)) {
+    if (!risk && canDelete(name, config.value.trim(), value, topic.policy)) {
       setRisk(`The change from ${shown(config.value)} to ${shown(value)} can delete records.`);
       return null;
     }
@@ -100,6 +104,7 @@ function buttons(topic: ShownTopic, config: Config) {
 export function Configs({ name }: { name: string }) {
   const { search = "", all } = useParams();
   const polled = usePoll("GET /v1/topics/{name}/configs", { path: { name } });
+  const policy = polled.data?.configs.find((config) => config.name === "cleanup.policy")?.value;
   const columns: Column<Config>[] = [
     {
       title: "Config",
@@ -125,7 +130,7 @@ export function Configs({ name }: { name: string }) {
     {
       title: "Actions",
       style: "buttons",
-      cell: (config) => buttons({ name, topic_id: polled.data?.topic_id }, config),
+      cell: (config) => buttons({ name, topic_id: polled.data?.topic_id, policy }, config),
     },
   ];
   const isShown = (config: Config) =>

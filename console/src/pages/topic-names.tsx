@@ -22,6 +22,9 @@ export function topicMarks(topic: Marks) {
   );
 }
 
+export const offlineBadge = (partitions?: number | null) =>
+  partitions ? <Badge tone="bad">{count(partitions)} offline</Badge> : null;
+
 export const MissingTopic = ({ name }: { name: string }) => (
   <>
     <Heading parent="Topics" title={name} />
@@ -29,13 +32,13 @@ export const MissingTopic = ({ name }: { name: string }) => (
   </>
 );
 
-const COLUMNS: Column<Api["ReadableTopic"] & Marks>[] = [
+const COLUMNS: Column<Api["ReadableTopic"] & Marks & { offline_count?: number | null }>[] = [
   {
     title: "Topic",
     style: "name",
     cell: (topic) => (
       <>
-        {topicLink(topic.name)} {topicMarks(topic)}
+        {topicLink(topic.name)} {topicMarks(topic)} {offlineBadge(topic.offline_count)}
       </>
     ),
   },

@@ -10,7 +10,7 @@ import { Opens } from "../ui/dialog";
 import { Choice, Field, FormDialog, Lines, optionalNumber, Row, type Values } from "../ui/form";
 import { Badge, Heading, lagOf, topicLink } from "../ui/parts";
 import { type Column, Filters, PagedTable, SwitchFilter, TextFilter, usePages, useSorting } from "../ui/table";
-import { ReadableTopics, topicMarks } from "./topic-names";
+import { offlineBadge, ReadableTopics, topicMarks } from "./topic-names";
 
 const POLICIES = {
   "": "Default",
@@ -49,11 +49,10 @@ export function retentionOf({ retention }: Api["TopicStats"]) {
 }
 
 export function topicBadges({ under_replicated_count, ...topic }: Api["TopicStats"]) {
-  const offline = topic.offline_count ?? topic.leaderless_count;
   return (
     <>
       {topicMarks(topic)} {topic.takes_dead_letters && <Badge>dead letters</Badge>}{" "}
-      {offline > 0 && <Badge tone="bad">{count(offline)} offline</Badge>}{" "}
+      {offlineBadge(topic.offline_count ?? topic.leaderless_count)}{" "}
       {under_replicated_count > 0 && <Badge tone="warn">{count(under_replicated_count)} under-replicated</Badge>}
     </>
   );

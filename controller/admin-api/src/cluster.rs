@@ -151,6 +151,8 @@ pub async fn list_gateways(
 
 fn describe_brokers(api: &AdminApiState, reports: &BrokerReports) -> Vec<dto::Broker> {
     let counts = api.controller.feed().partition_state_counts();
+    let offline = api.controller.metrics().offline_partitions();
+    let leader_counts = offline.leader_counts(&counts);
     counts
         .image
         .brokers
@@ -163,7 +165,7 @@ fn describe_brokers(api: &AdminApiState, reports: &BrokerReports) -> Vec<dto::Br
             drain: convert::drain_kind(broker.drain).into(),
             broker_epoch: broker.broker_epoch.0,
             incarnation_id: broker.incarnation_id.to_string(),
-            leader_count: counts.broker(broker.broker_id).leader_count,
+            leader_count: leader_counts[&broker.broker_id],
             replica_count: counts.broker(broker.broker_id).replica_count,
             version: reports
                 .reports

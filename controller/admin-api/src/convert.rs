@@ -15,6 +15,7 @@ use crate::catch_up::PartitionCatchUps;
 pub fn topic_summary(
     image: &image::ClusterImage,
     topic: &image::Topic,
+    offline: &OfflinePartitions,
     visible: &VisibleResources,
 ) -> dto::TopicSummary {
     let shows_configs = visible.includes_topic_configs(&topic.name);
@@ -23,6 +24,7 @@ pub fn topic_summary(
         topic_id: topic.topic_id.to_string(),
         partition_count: topic.partitions.len(),
         replication_factor: replication_factor(topic),
+        offline_count: Some(offline.count_in_topic(image, topic)),
         internal: topic.is_internal(),
         tiered: shows_configs && is_tiered(image, topic),
         mirror: image

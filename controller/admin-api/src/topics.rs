@@ -36,11 +36,12 @@ pub async fn list_topics(
         .values()
         .filter(|topic| visible.includes_topic(&topic.name));
     let page = paginate(&query, topics.collect(), |one| (one.name.to_string(), 0))?;
+    let offline = api.controller.metrics().offline_partitions();
     Ok(Json(dto::Topics {
         topics: page
             .items
             .into_iter()
-            .map(|topic| convert::topic_summary(&image, topic, &visible))
+            .map(|topic| convert::topic_summary(&image, topic, &offline, &visible))
             .collect(),
         next_page_token: page.next_page_token,
     }))

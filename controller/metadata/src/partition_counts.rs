@@ -39,6 +39,7 @@ pub struct PartitionCounts {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct BrokerCounts {
     pub replica_count: usize,
+    /// Without the partitions that are offline.
     pub leader_count: usize,
     /// The partitions that have this broker as their first replica.
     pub preferred_leader_count: usize,
@@ -88,10 +89,15 @@ impl PartitionCounts {
                 partition_state::is_in_state(image, topic, partition, state),
             );
         }
+        let is_offline =
+            partition_state::is_in_state(image, topic, partition, PartitionState::Offline);
         for (position, id) in partition.brokers().enumerate() {
             let counts = Arc::make_mut(self.brokers.entry(id).or_default());
             add(&mut counts.replica_count, true);
-            add(&mut counts.leader_count, partition.leader == Some(id));
+            add(
+                &mut counts.leader_count,
+                !is_offline && partition.leader == Some(id),
+            );
             add(&mut counts.preferred_leader_count, position == 0);
             if position == 1 {
                 let first = partition.replicas[0].broker_id;

@@ -14,6 +14,7 @@ async fn a_large_cluster_serves_requests_lists_and_watchers() {
     for (path, expected) in [
         ("/v1/cluster", r#""leaderless_partition_count":5001"#),
         ("/v1/cluster", r#""offline_partition_count":5001"#),
+        ("/v1/topics", r#""offline_count":5000"#),
         ("/v1/topics/small", r#""offline":true"#),
         ("/v1/partitions?topic=small", r#""offline":true"#),
         ("/v1/brokers", r#""replica_count":5001"#),

@@ -89,7 +89,7 @@ impl EffectiveTopicConfigs {
     }
 
     /// Whether retention by time and size is known to be off after the changes.
-    pub fn is_only_compacted(&self, changes: &ConfigChanges) -> bool {
+    fn is_only_compacted(&self, changes: &ConfigChanges) -> bool {
         self.value_after_changes(CLEANUP_POLICY, changes)
             .is_some_and(|policy| !policy.contains("delete"))
     }
@@ -141,6 +141,8 @@ impl EffectiveTopicConfigs {
     fn config_may_take_effect(&self, name: &str, changes: &ConfigChanges) -> bool {
         let after = |name| self.value_after_changes(name, changes);
         match name {
+            // The change that adds `delete` to the policy counts as deleting by itself.
+            RETENTION_MS | RETENTION_BYTES => !self.is_only_compacted(changes),
             // While the tier is on, the bucket keeps what leaves the disks.
             LOCAL_RETENTION_MS | LOCAL_RETENTION_BYTES => {
                 after(REMOTE_STORAGE_ENABLE).is_none_or(|value| !is_true(&value))
@@ -151,7 +153,7 @@ impl EffectiveTopicConfigs {
             }
             // A first hold only keeps more.
             RETENTION_HOLD_GROUPS | RETENTION_HOLD_BYTES => {
-                self.value(RETENTION_HOLD_GROUPS) != Some("")
+                !self.is_only_compacted(changes) && self.value(RETENTION_HOLD_GROUPS) != Some("")
             }
             _ => true,
         }
@@ -406,6 +408,19 @@ mod tests {
         assert_eq!(deleting(&week("delete"), lower), "");
         let higher = json!({"configs": {DELETE_RETENTION_MS: "86400001"}});
         assert_eq!(deleting(&week("compact"), higher), "");
+    }
+
+    #[test]
+    fn retention_counts_only_once_the_policy_deletes() {
+        let lower = json!({"configs": {RETENTION_MS: "86400000", RETENTION_BYTES: "1024"}});
+        assert_eq!(deleting(&week("compact"), lower.clone()), "");
+        assert!(deleting(&week("compact,delete"), lower).contains("from 7 days to 1 day"));
+        for policy in [json!("delete"), json!("compact,delete"), Value::Null] {
+            let later = json!({"configs": {CLEANUP_POLICY: policy}});
+            assert!(deleting(&week("compact"), later).contains(CLEANUP_POLICY));
+            let together = json!({"configs": {CLEANUP_POLICY: policy, RETENTION_MS: "86400000"}});
+            assert!(deleting(&week("compact"), together).contains("from 7 days to 1 day"));
+        }
     }
 
     #[test]

@@ -117,6 +117,7 @@ async fn list(reading: &ReadFlags, internal: bool) -> anyhow::Result<()> {
             ("TOPIC", |row| cell(&row.name)),
             ("PARTITIONS", |row| cell(&row.partition_count)),
             ("REPLICATION FACTOR", |row| cell(&row.replication_factor)),
+            ("OFFLINE", |row| cell(&row.offline_count)),
             ("ID", |row| cell(&row.topic_id)),
             ("KIND", |row| {
                 let mut marks = kind_labels(row.tiered, row.mirror.as_deref());

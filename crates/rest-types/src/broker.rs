@@ -25,6 +25,7 @@ pub struct Broker {
     pub drain: ExtensibleEnum<DrainKind>,
     pub broker_epoch: u64,
     pub incarnation_id: String,
+    /// The partitions that it leads, without those that take no writes.
     pub leader_count: usize,
     pub replica_count: usize,
     /// Null if the broker does not respond.

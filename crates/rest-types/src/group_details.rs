@@ -105,11 +105,12 @@ pub struct GroupPartition {
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewOffsetReset {
-    /// Without it: all partitions of the topics in which the group has an offset. For `current`, `shift_by` and
-    /// `from_group`, only the partitions that have one.
+    /// Without it: all partitions of the topics in which the group has an offset. For `shift_by` and `from_group`,
+    /// only the partitions that have one.
     #[serde(default, deserialize_with = "crate::request::optional_objects")]
     pub topics: Option<Vec<TopicSelection>>,
-    /// earliest, latest or current.
+    /// earliest, latest or current. Where the group has no offset, `current` is the end if `topics` is given, and
+    /// otherwise -1, so that the response can undo a later reset.
     pub to: Option<String>,
     pub to_offset: Option<i64>,
     /// To the first record at or after this time, or to the end if there is none. Milliseconds since 1970.
@@ -145,6 +146,7 @@ pub struct TopicSelection {
 pub struct NewGroupOffset {
     pub topic: String,
     pub partition: i32,
+    /// -1 leaves the group without an offset in this partition.
     pub offset: i64,
     /// The request is refused if the topic of this name has another id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -152,6 +154,11 @@ pub struct NewGroupOffset {
     /// The request is refused if the group has moved away from this offset. -1 stands for none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_offset: Option<i64>,
+}
+
+impl NewGroupOffset {
+    /// The offset that stands for none.
+    pub const NO_OFFSET: i64 = -1;
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -172,6 +179,7 @@ pub struct ResetPartition {
     pub partition: i32,
     /// Null if the group had none.
     pub old_offset: Option<i64>,
+    /// -1 stands for none.
     pub new_offset: i64,
     /// The log start offset.
     pub start_offset: i64,

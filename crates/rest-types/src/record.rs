@@ -317,7 +317,8 @@ pub struct NewRecords {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct NewRecord {
-    /// Default: by the key, like Kafka's Java client. A request's records without a key share one random partition.
+    /// Default: by the key, like Kafka's Java client. A request's records without a key share one random partition,
+    /// which is not offline if the topic has another.
     /// In a compacted topic, a tombstone goes to each partition that has its key. That search needs the ACL READ.
     pub partition: Option<i32>,
     pub key: Option<String>,

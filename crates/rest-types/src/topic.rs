@@ -29,6 +29,9 @@ pub struct TopicSummary {
     pub topic_id: String,
     pub partition_count: usize,
     pub replication_factor: usize,
+    /// Partitions that take no writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offline_count: Option<usize>,
     /// Used by Chronik itself, such as `__consumer_offsets`.
     pub internal: bool,
     /// Its records go to the bucket, or come from there. Like `mirror` and `retention`, it needs a role, or an ACL that

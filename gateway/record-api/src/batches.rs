@@ -171,11 +171,11 @@ impl EncodedBatches {
     pub fn new(
         records: Vec<EncodedRecord>,
         partition_count: i32,
+        keyless_partition: i32,
         mut searched: KeyPartitions,
         compression: CompressionType,
         producer: Option<(i64, i16)>,
     ) -> Result<Self, String> {
-        let keyless_partition = rand::random_range(0..partition_count);
         let mut batches = BTreeMap::<i32, RecordBatchBuilder>::new();
         let (mut placements, mut copied_bytes) = (Vec::new(), 0);
         for record in records {

@@ -32,6 +32,7 @@ use crate::batches::{EncodedBatches, EncodedRecord, encode_records};
 use crate::encoding::{ResolvedFormat, registry_error};
 use crate::key_search::{KEY_SEARCH_ADVICE, KeyPartitions, find_key_partitions};
 use crate::partial_failure::respond_with_results;
+use crate::partitioner::partition_without_key;
 use crate::preview::COMPRESSIONS;
 use crate::write_results::{record_results, write_failure};
 use crate::writer::{BatchWriteOutcome, write_batch};
@@ -138,7 +139,17 @@ async fn write_records(
     // It is kept until all batches have their outcomes.
     let producer = shared.producers.lease(&shared.gateway).await;
     let stamp = producer.as_ref().map(|one| (one.id, one.epoch));
-    let build = move || EncodedBatches::new(records, partition_count, searched, compression, stamp);
+    let keyless = partition_without_key(&shared.gateway.image(), topic);
+    let build = move || {
+        EncodedBatches::new(
+            records,
+            partition_count,
+            keyless,
+            searched,
+            compression,
+            stamp,
+        )
+    };
     let batches = admitted
         .run_blocking(build)
         .await?

@@ -217,6 +217,18 @@ fn resets_equal_those_of_kafka(cluster: &Cluster, operator: &Operator, tools: &K
         "group reset old --all-topics --to-offset 9 --execute",
         "work   1          -    9",
     );
+
+    // The manual's undo of a reset.
+    let export = "group reset old --all-topics --to-current --dry-run --export";
+    let before = operator.run(export).output_of_success(export);
+    assert_eq!(before, "work,0,7\nwork,1,-0\n");
+    write(&before);
+    let from_file = format!("--from-file {}", file.display());
+    assert_eq!(kafka(&from_file), "work,0,7\nwork,1,0\n");
+    operator.chronik("group reset old --all-topics --to-latest --execute --yes");
+    assert_eq!(progress(operator, "old"), json!([[10, 10, 0], [20, 20, 0]]));
+    operator.chronik(&format!("group reset old {from_file} --execute --yes"));
+    assert_eq!(progress(operator, "old"), json!([[7, 10, 3]]));
 }
 
 fn consumer_group(cluster: &Cluster, operator: &Operator) {

@@ -1,7 +1,8 @@
 //! Works out which partitions a reset changes, and their new offsets. No I/O.
 //!
 //! Invariant: the new offsets are those that `kafka-consumer-groups.sh --reset-offsets` gives. Unlike there, a reset
-//! of all topics also covers their partitions that have no offset yet.
+//! of all topics also covers their partitions that have no offset yet, and "no offset" is a value that can be saved and
+//! set again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +26,10 @@ pub struct SelectedPartition<'a> {
 pub enum OffsetResetTarget {
     Earliest,
     Latest,
+    /// The group's offsets, or the end where it has none.
     Current,
+    /// The group's offsets, and no offset where it has none.
+    Unchanged,
     Offset(i64),
     Time(i64),
     Shift(i64),
@@ -52,11 +56,13 @@ impl OffsetResetTarget {
             .map(|name| match name {
                 "earliest" => Self::Earliest,
                 "latest" => Self::Latest,
+                _ if body.topics.is_none() => Self::Unchanged,
                 _ => Self::Current,
             });
         let offsets = body.offsets.iter().flatten().map(|one| one.offset);
         // In ListOffsets, -1 means the log end, but here it would be clamped to the log start.
         if offsets
+            .filter(|offset| *offset != NewGroupOffset::NO_OFFSET)
             .chain(body.to_offset)
             .chain(body.to_time_ms)
             .any(i64::is_negative)
@@ -141,8 +147,8 @@ impl OffsetResetTarget {
             (_, Some(topics)) => select_topics(image, topics),
             (_, None) => {
                 let mut selection: ResetSelection<'a> = positions.keys().flat_map(find).collect();
-                // These two start from the group's offset, so they mean nothing for a partition without one.
-                if !matches!(self, Self::Current | Self::Shift(_)) {
+                // A shift starts from the group's offset, so it means nothing for a partition without one.
+                if !matches!(self, Self::Shift(_)) {
                     let names = BTreeSet::from_iter(positions.keys().map(|(topic, _)| topic));
                     for topic in names
                         .into_iter()
@@ -171,6 +177,7 @@ impl OffsetResetTarget {
             Self::Earliest => log.start,
             Self::Latest => log.end,
             Self::Current => old_offset.unwrap_or(log.end),
+            Self::Unchanged => old_offset.unwrap_or(NewGroupOffset::NO_OFFSET),
             Self::Time(_) => log.at_time.unwrap_or(log.end),
             Self::Offset(offset) => *offset,
             Self::PerPartition(offsets) | Self::Copied(offsets) => offsets[key],
@@ -182,10 +189,10 @@ impl OffsetResetTarget {
                 })?
                 .saturating_add(*by),
         };
-        let is_checked = matches!(
-            self,
-            Self::Offset(_) | Self::PerPartition(_) | Self::Copied(_) | Self::Shift(_)
-        );
+        let is_checked = match self {
+            Self::PerPartition(_) => desired != NewGroupOffset::NO_OFFSET,
+            _ => matches!(self, Self::Offset(_) | Self::Copied(_) | Self::Shift(_)),
+        };
         let new_offset = if is_checked {
             desired.min(log.end).max(log.start)
         } else {
@@ -217,7 +224,7 @@ pub fn check_unchanged_since_preview(
             continue;
         };
         check_same_topic(&now.topic, *topic_id, previewed.topic_id.map(TopicId))?;
-        let present = now.old_offset.unwrap_or(-1);
+        let present = now.old_offset.unwrap_or(NewGroupOffset::NO_OFFSET);
         if previewed.old_offset.is_some_and(|old| old != present) && present != now.new_offset {
             return Err(changed_error(format!(
                 "the group's offset in {}-{} has changed since the preview",
@@ -315,7 +322,7 @@ mod tests {
     #[test]
     fn new_offsets_stay_in_the_log() {
         for (fields, expected) in [
-            (r#""to":"current""#, (15, false)),
+            (r#""shift_by":-16"#, (10, true)),
             (r#""shift_by":-2"#, (13, false)),
             (r#""shift_by":9223372036854775807"#, (20, true)),
             (r#""shift_by":-9223372036854775808"#, (10, true)),
@@ -336,6 +343,17 @@ mod tests {
         ] {
             assert_eq!(plan(fields).unwrap(), [expected; 2], "{fields}");
         }
+    }
+
+    #[test]
+    fn a_missing_offset_is_saved_and_set_again() {
+        let saved = plan(r#""to":"current""#).unwrap();
+        assert_eq!(saved, [(15, false), (-1, false)]);
+        let named = plan(r#""to":"current","topics":[{"topic":"t"}]"#).unwrap();
+        assert_eq!(named, [(15, false), (20, false)]);
+        let undone = plan(r#""offsets":[{"topic":"t","partition":0,"offset":-1}]"#).unwrap();
+        assert_eq!(undone, [(-1, false)]);
+        assert!(plan(r#""offsets":[{"topic":"t","partition":0,"offset":-2}]"#).is_err());
     }
 
     #[test]

@@ -21,7 +21,10 @@ use chronik_types::id::TopicId;
 
 use super::coordinator::{self, GroupAlteration};
 use super::plan::{OffsetResetTarget, ResetLogOffsets, check_unchanged_since_preview};
-use super::{CONSUMER, GroupPosition, NamedPartitionKey, SHARE, has_members_error, require_group};
+use super::{
+    CONSUMER, GroupPosition, NamedPartitionKey, SHARE, group_partitions_by_topic,
+    has_members_error, require_group,
+};
 use crate::api::AdminApiState;
 use crate::parameters::{ClientChosenId, parse_choice};
 
@@ -75,8 +78,9 @@ pub async fn reset_group(
     check_unchanged_since_preview(body.offsets.as_deref().unwrap_or_default(), &plan)?;
     if !body.dry_run {
         ensure_offsets_topic(&api.controller).await?;
-        coordinator::alter_group(&api.controller, &id, to_alteration(&plan, is_share_group))
-            .await?;
+        for alteration in to_alterations(&plan, is_share_group) {
+            coordinator::alter_group(&api.controller, &id, alteration).await?;
+        }
     }
     let with_id = |(topic_id, partition): (TopicId, dto::ResetPartition)| dto::ResetPartition {
         topic_id: Some(topic_id.0),
@@ -130,17 +134,21 @@ async fn plan_reset(
     planned.collect()
 }
 
-fn to_alteration(plan: &ResetPlan, is_share_group: bool) -> GroupAlteration {
+fn to_alterations(plan: &ResetPlan, is_share_group: bool) -> Vec<GroupAlteration> {
     if is_share_group {
+        // For the coordinator too, -1 means that the group has not read the partition.
         let offsets = plan.iter().map(|(topic_id, one)| v1::ShareOffset {
             topic_id: uuid_bytes(topic_id.0),
             partition: one.partition,
             start_offset: one.new_offset,
             ..Default::default()
         });
-        return GroupAlteration::SetShareOffsets(offsets.collect());
+        return vec![GroupAlteration::SetShareOffsets(offsets.collect())];
     }
-    let offsets = plan.iter().map(|(topic_id, one)| v1::OffsetToCommit {
+    let (cleared, set): (Vec<_>, Vec<_>) = plan
+        .iter()
+        .partition(|(_, one)| one.new_offset == dto::NewGroupOffset::NO_OFFSET);
+    let offsets = set.iter().map(|(topic_id, one)| v1::OffsetToCommit {
         topic_id: uuid_bytes(topic_id.0),
         topic: one.topic.clone(),
         partition: one.partition,
@@ -148,5 +156,18 @@ fn to_alteration(plan: &ResetPlan, is_share_group: bool) -> GroupAlteration {
         leader_epoch: -1,
         metadata: String::new(),
     });
-    GroupAlteration::SetOffsets(offsets.collect())
+    let deleted = group_partitions_by_topic(
+        cleared
+            .iter()
+            .filter(|(_, one)| one.old_offset.is_some())
+            .map(|(_, one)| (one.topic.clone(), one.partition)),
+    );
+    let mut alterations = Vec::new();
+    if !set.is_empty() {
+        alterations.push(GroupAlteration::SetOffsets(offsets.collect()));
+    }
+    if !deleted.is_empty() {
+        alterations.push(GroupAlteration::DeleteOffsets(deleted));
+    }
+    alterations
 }

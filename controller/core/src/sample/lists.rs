@@ -203,11 +203,7 @@ fn topic_stats(
                     .is_some_and(|leader| image.is_broker_live(leader))
             })
             .count(),
-        offline_count: Some(
-            partitions()
-                .filter(|one| offline.contains(image, topic, one))
-                .count(),
-        ),
+        offline_count: Some(offline.count_in_topic(image, topic)),
         usage: topic_usage(view, image, topic),
     }
 }

@@ -9,7 +9,6 @@ use anyhow::{Context as _, ensure};
 use chronik_rest_types::{ClusterConfigs, ConfigChanges, Topics};
 use chronik_types::broker_config;
 use chronik_types::resource_configs::ConfigValues;
-use chronik_types::topic_config::{RETENTION_BYTES, RETENTION_MS};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use toml::Table;
@@ -214,11 +213,6 @@ async fn find_record_losses(
         changes
             .configs
             .retain(|name, _| !retention.is_set_for_topic(name));
-        if retention.is_only_compacted(&changes) {
-            changes
-                .configs
-                .retain(|name, _| ![RETENTION_MS, RETENTION_BYTES].contains(&name.as_str()));
-        }
         lowered.extend(retention.deleting_config_names(&changes).map(str::to_owned));
         lowered.sort();
         lowered.dedup();

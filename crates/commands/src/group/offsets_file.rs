@@ -8,6 +8,8 @@ use chronik_rest_types::{NewGroupOffset, ResetPartition};
 
 /// More would not fit into a request.
 const OFFSETS_MAX: usize = 100_000;
+/// Stands for a partition without an offset. Kafka's tool refuses -1, but reads this as 0, which skips no record.
+const NO_OFFSET_FIELD: &str = "-0";
 
 /// An export of several groups has the group in front. The lines of other groups are skipped.
 pub fn parse(text: &str, group: &str) -> anyhow::Result<Vec<NewGroupOffset>> {
@@ -48,17 +50,21 @@ pub fn parse(text: &str, group: &str) -> anyhow::Result<Vec<NewGroupOffset>> {
 }
 
 pub fn render(partitions: &[ResetPartition]) -> String {
-    partitions
-        .iter()
-        .map(|one| format!("{},{},{}\n", one.topic, one.partition, one.new_offset))
-        .collect()
+    let line = |one: &ResetPartition| match one.new_offset {
+        NewGroupOffset::NO_OFFSET => format!("{},{},{NO_OFFSET_FIELD}\n", one.topic, one.partition),
+        offset => format!("{},{},{offset}\n", one.topic, one.partition),
+    };
+    partitions.iter().map(line).collect()
 }
 
 fn parse_line(line: &str) -> Option<(Option<String>, NewGroupOffset)> {
     // Split from the right, because only a group id can contain separators.
     let separator = line.chars().rfind(|c| matches!(c, ',' | ';' | '\t'));
     let mut fields = line.rsplitn(4, separator.unwrap_or(' ')).map(unquote);
-    let offset = fields.next()?.parse().ok().filter(|offset| *offset >= 0)?;
+    let offset = match fields.next()?.as_str() {
+        NO_OFFSET_FIELD => NewGroupOffset::NO_OFFSET,
+        number => number.parse::<i64>().ok().filter(|offset| *offset >= 0)?,
+    };
     let partition = fields
         .next()?
         .parse()
@@ -132,6 +138,13 @@ mod tests {
     }
 
     #[test]
+    fn a_partition_without_an_offset_differs_from_one_at_zero() {
+        let offsets = parse("t,0,0\nt,1,-0\n", GROUP).unwrap();
+        let offsets = Vec::from_iter(offsets.iter().map(|one| one.offset));
+        assert_eq!(offsets, [0, NewGroupOffset::NO_OFFSET]);
+    }
+
+    #[test]
     fn a_broken_file_is_refused_with_its_line() {
         for (text, cause) in [
             ("t,0,1\nt,1,9E+15", "line 2"),
@@ -150,7 +163,11 @@ mod tests {
         chronik_fuzz::each(1000, |random| {
             let bytes = chronik_fuzz::damaged(random, FILE.as_bytes());
             let offsets = parse(&String::from_utf8_lossy(&bytes), GROUP).unwrap_or_default();
-            assert!(offsets.iter().all(|one| one.offset >= 0));
+            assert!(
+                offsets
+                    .iter()
+                    .all(|one| one.offset >= NewGroupOffset::NO_OFFSET)
+            );
         });
     }
 }

@@ -25,7 +25,9 @@ const COLUMNS: &[Column<ResetPartition>] = &[
     ("TOPIC", |row| cell(&row.topic)),
     ("PARTITION", |row| cell(&row.partition)),
     ("OLD", |row| cell(&row.old_offset)),
-    ("NEW", |row| cell(&row.new_offset)),
+    ("NEW", |row| {
+        cell(&Some(row.new_offset).filter(|offset| *offset != NewGroupOffset::NO_OFFSET))
+    }),
     ("START", |row| cell(&row.start_offset)),
     ("END", |row| cell(&row.end_offset)),
 ];
@@ -47,7 +49,7 @@ pub struct ResetOffsetsArgs {
     /// To the end of the log.
     #[arg(long, group = "target")]
     to_latest: bool,
-    /// To the group's offsets, or to the end where it has none. Useful with --export.
+    /// To the group's offsets; with --topic, to the end where it has none. Useful with --export.
     #[arg(long, group = "target")]
     to_current: bool,
     /// To this offset, or to the nearest one in the log.
@@ -187,7 +189,9 @@ fn previewed_offset(row: &ResetPartition) -> NewGroupOffset {
         offset: row.new_offset,
         topic_id: row.topic_id,
         // A controller that names no topic id would refuse this field.
-        old_offset: row.topic_id.map(|_| row.old_offset.unwrap_or(-1)),
+        old_offset: row
+            .topic_id
+            .map(|_| row.old_offset.unwrap_or(NewGroupOffset::NO_OFFSET)),
     }
 }
 

@@ -203,7 +203,7 @@ fn the_list_shows_the_retention_in_force() {
         create(&cluster, &json!({"name": name, "configs": configs}));
     }
     for words in [
-        "TOPIC PARTITIONS REPLICATION FACTOR ID KIND CLEANUP RETENTION a",
+        "TOPIC PARTITIONS REPLICATION FACTOR OFFLINE ID KIND CLEANUP RETENTION a",
         "- delete 7 days b",
         "- compact unlimited c",
         "- compact,delete 1 hour or 2.0KiB",
