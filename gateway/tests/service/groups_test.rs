@@ -152,6 +152,40 @@ async fn offsets_are_committed_and_fetched_in_every_version() {
 }
 
 #[tokio::test]
+async fn an_offline_partition_of_a_held_group_gets_offset_0_and_fails_no_other() {
+    let cluster = Cluster::with_coordinators().await;
+    cluster.controller.add_topic("held", 90, &[Some(1), None]);
+    cluster.controller.change_image(|image| {
+        let topic_id = image.topic_by_name("held").unwrap().topic_id;
+        let topic = std::sync::Arc::make_mut(image.topics.get_mut(&topic_id).unwrap());
+        topic
+            .configs
+            .insert("retention.hold.groups".to_owned(), "g".to_owned());
+    });
+    let mut client = cluster.client(0).await;
+    let mut offsets_of = async |name: &str, partitions: Vec<i32>| {
+        let mut topic = k::offset_fetch_request::OffsetFetchRequestTopic::default();
+        topic.name = name.into();
+        topic.partition_indexes = partitions;
+        let mut request = k::OffsetFetchRequest::default();
+        request.group_id = "g".into();
+        request.topics = Some(vec![topic]);
+        let response = client.call(&request, 7).await;
+        assert_eq!(response.error_code, 0);
+        let partitions = response.topics[0].partitions.iter();
+        Vec::from_iter(
+            partitions.map(|p| (p.error_code, p.committed_offset, p.committed_leader_epoch)),
+        )
+    };
+    until("the gateway gets the hold", async || {
+        offsets_of("held", vec![0]).await == [(0, 101, -1)]
+    })
+    .await;
+    let offsets = offsets_of("held", vec![0, 1]).await;
+    assert_eq!(offsets, [(0, 101, -1), (0, 0, -1)]);
+}
+
+#[tokio::test]
 async fn repetitions_in_an_offset_fetch_take_bounded_memory() {
     use k::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
     let cluster = Cluster::with_coordinators().await;

@@ -208,11 +208,7 @@ async fn fetch_from_coordinator(
         Some(topics) => select_requested_offsets(topics, offsets, named),
         None => all_visible_offsets(context, snapshot, offsets),
     };
-    let services = &context.services;
-    if let Err(code) = held::fill_in_log_starts(services, snapshot, &query.group, &mut topics).await
-    {
-        return failed_group(query.topics, code);
-    }
+    held::fill_in_log_starts(&context.services, snapshot, &query.group, &mut topics).await;
     *remaining_bytes = remaining_bytes.saturating_sub(estimate_response_bytes(&topics));
     if *remaining_bytes == 0 {
         return failed_group(query.topics, ErrorCode::InvalidRequest);
