@@ -58,8 +58,11 @@ pub enum RegistryError {
     Incompatible(String, Vec<String>),
     #[error("Invalid schema: {0}")]
     InvalidSchema(String),
-    #[error("a version is a number from 1 to 2147483647, or 'latest'")]
-    InvalidVersion,
+    #[error(
+        "The specified version '{0:.100}' is not a valid version id. A version is a number from 1 to 2147483647, or \
+         'latest'."
+    )]
+    InvalidVersion(String),
     #[error("{0}")]
     InvalidConfig(String),
     #[error("a mode is READWRITE, READONLY, READONLY_OVERRIDE or IMPORT")]
@@ -106,7 +109,7 @@ impl RegistryError {
             Self::NoMode(_) => 40409,
             Self::Incompatible(..) => 409,
             Self::InvalidSchema(_) => 42201,
-            Self::InvalidVersion => 42202,
+            Self::InvalidVersion(_) => 42202,
             Self::InvalidConfig(_) => 42203,
             Self::InvalidMode => 42204,
             Self::NotPermitted(_) => 42205,

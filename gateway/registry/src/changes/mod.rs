@@ -37,13 +37,16 @@ impl<T> RegistryChange<T> {
 }
 
 fn check_writable(state: &RegistryState, scope: &RegistryScope) -> Result<()> {
-    match state.effective_mode(scope).is_read_only() {
-        true => Err(RegistryError::NotPermitted(format!(
-            "{} is in read-only mode",
-            describe_scope(scope)
-        ))),
-        false => Ok(()),
+    if !state.effective_mode(scope).is_read_only() {
+        return Ok(());
     }
+    let refusal = match scope {
+        Some(subject) if !is_context_name(subject) => {
+            format!("Subject {subject} is in read-only mode")
+        }
+        _ => format!("{} is in read-only mode", describe_scope(scope)),
+    };
+    Err(RegistryError::NotPermitted(refusal))
 }
 
 fn describe_scope(scope: &RegistryScope) -> String {

@@ -408,7 +408,7 @@ fn next_version(state: &RegistryState, subject: &str) -> Result<u32> {
     let mut numbers = latest.map_or(0, |latest| latest.version).saturating_add(1)..=ID_MAX;
     // An imported schema may refer to a version that its source lacked. Another schema must not take that place.
     let free = numbers.find(|number| !state.is_version_referenced(subject, *number));
-    free.ok_or(RegistryError::InvalidVersion)
+    free.ok_or_else(|| RegistryError::InvalidVersion((u64::from(ID_MAX) + 1).to_string()))
 }
 
 fn already_registered_change(version: RegisteredVersion) -> RegistryChange<RegistrationResult> {

@@ -209,7 +209,7 @@ impl RegistryRequest {
             }
             text => match text.parse() {
                 Ok(number @ 1..=ID_MAX) => Ok(VersionSelector::Number(number)),
-                _ => Err(RegistryError::InvalidVersion),
+                _ => Err(RegistryError::InvalidVersion(text.to_owned())),
             },
         }
     }

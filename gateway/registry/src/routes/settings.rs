@@ -23,7 +23,8 @@ const FIXED_SETTINGS: [(&str, &str); 4] = [
     ("validateNewSchemas", "true"),
     ("validateRules", "false"),
 ];
-const INVALID_LEVEL_MESSAGE: &str = "a compatibility level is NONE, BACKWARD, FORWARD or FULL, or one of the last three with _TRANSITIVE";
+const INVALID_LEVEL_MESSAGE: &str = "Invalid compatibility level. A level is NONE, BACKWARD, FORWARD or FULL, or one of \
+                                     the last three with _TRANSITIVE.";
 
 #[derive(Deserialize)]
 struct ConfigRequest {

@@ -241,7 +241,11 @@ fn only_an_unchecked_request_skips_the_level(api: &Api) {
 #[rustfmt::skip]
 fn refusals_begin_with_confluents_words(api: &Api) {
     let (none, int) = (Value::Null, schema("\"int\""));
+    api.send("PUT /mode/frozen", &json!({"mode": "READONLY"}));
     for (request, body, words) in [
+        ("POST /subjects/frozen/versions", &int, "Subject frozen is in read-only mode"),
+        ("PUT /config/new", &json!({"compatibility": "some"}), "Invalid compatibility level."),
+        ("GET /subjects/new/versions/0", &none, "The specified version '0' is not a valid version id."),
         ("GET /subjects/x/versions", &none, "Subject 'x' not found."),
         ("GET /subjects/new/versions/9", &none, "Version 9 not found."),
         ("GET /schemas/ids/77", &none, "Schema 77 not found"),
