@@ -185,7 +185,8 @@ impl SchemaDefinition for JsonDefinition {
         });
         let unchecked = self.graph_with_patterns().unchecked_rule_reason();
         let all = unchecked.into_iter().chain(self.flaws.iter().cloned());
-        all.chain(formats).collect()
+        let limits = patterns::length_limit_warnings(self.graph.used_patterns());
+        all.chain(limits).chain(formats).collect()
     }
 
     fn validate_in_batch(

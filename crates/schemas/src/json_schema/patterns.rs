@@ -7,6 +7,7 @@ mod alphabet;
 mod automaton;
 mod ecmascript;
 mod example;
+mod length_limit;
 mod translation;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use std::sync::{Arc, Once, OnceLock};
 
 use self::automaton::{AutomatonCompiler, PatternAutomaton};
 use self::ecmascript::{COMPILED_BYTES_MAX, EcmascriptPattern};
+pub use self::length_limit::length_limit_warnings;
 use self::translation::translate_pattern;
 use crate::encode_error::{EncodeError, EncodeResult, WorkBudget, truncate_for_error};
 use crate::heap_size::{HeapSize, heap_size_of_fields};

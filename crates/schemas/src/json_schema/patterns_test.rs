@@ -51,6 +51,9 @@ fn ordinary_patterns_have_automata_with_the_meaning_of_ecmascript() {
         (r"^(größe|格式)$", "格式", "grüße"),
         (r"^(?!\.)(?!.*\.\.)[a-z.]+$", "a.b", "a..b"),
         (r"^(?=.*([)]|\())(a|b).$", "a)", "ab"),
+        (r"^(?i:(s)k)a$", "\u{17f}\u{212a}a", "SKA"),
+        (r"^(?i:\w[^k]ä)$", "\u{17f}aÄ", "s\u{212a}ä"),
+        (r"(?i:(a))\b", "A\u{17f}", "As"),
         // This is the syntax of other languages.
         (r"^[\pL ]{1,255}$", "Zoë", "Z0"),
         (r"^[[:alpha:]]+$", "abc", "a]"),
@@ -73,6 +76,7 @@ fn other_patterns_backtrack() {
         (r"^{.*}$", "{a}", "a"),
         (r"^[+--]$", ",", "."),
         (r"(?i)(?<!a)b", "CB", "AB"),
+        (r"(?i:(a)\b)", "A-", "A\u{17f}"),
     ]);
 }
 
@@ -85,13 +89,48 @@ fn endless_backtracking_fails() {
     assert_eq!(is_match(&compiled(r"^(a+)\1$"), "aa"), Ok(true));
 }
 
+/// Seven lower-case letters.
+fn word(number: u64) -> String {
+    let letter = |place| b'a' + (number * 7_654_321 / 26_u64.pow(place) % 26) as u8;
+    String::from_iter((0..7).map(letter).map(char::from))
+}
+
+fn word_list(count: u64) -> String {
+    Vec::from_iter((1..=count).map(word)).join("|")
+}
+
+#[test]
+fn word_lists_that_ignore_case_or_have_boundaries_pass_long_texts() {
+    let comment = "Das ist eine schöne Bemerkung. ".repeat(300);
+    let (folded, bounded) = (
+        format!("(?i:{})", word_list(60)),
+        format!(r"\b({})\b", word_list(1000)),
+    );
+    let upper = comment.clone() + &word(47).to_uppercase();
+    let lower = comment.clone() + &word(777);
+    assert_patterns(
+        true,
+        &[(&folded, &upper, &comment), (&bounded, &lower, &comment)],
+    );
+}
+
+#[test]
+fn a_warning_names_the_length_from_which_a_pattern_refuses_plain_texts() {
+    let forbidding = |pattern: &str| strict(&json!({"not": {"pattern": pattern}}).to_string());
+    assert_eq!(forbidding("(?<!a)b!").warnings(), [""; 0]);
+    let schema = forbidding(&format!("(?<!-)({})", word_list(150)));
+    let [warning] = schema.warnings().try_into().unwrap();
+    let mut numbers = warning.split(' ').filter_map(|part| part.parse().ok());
+    let length: usize = numbers.next().unwrap();
+    let check = |length| schema.validate(json!("1".repeat(length)).to_string().as_bytes());
+    assert_eq!(check(length * 2 / 3), Ok(()), "{warning}");
+    let reason = check(length * 3 / 2).unwrap_err().reason;
+    assert_eq!(reason, "its schema asks for too much work");
+}
+
 #[test]
 fn wide_patterns_and_many_short_texts_cost_only_what_is_read() {
-    let word = |number: u32| {
-        let letter = |place| b'a' + (number * 7_654_321 / 26_u32.pow(place) % 26) as u8;
-        String::from_iter((0..7).map(letter).map(char::from))
-    };
-    let words = Vec::from_iter((1..=150).map(word)).join("|");
+    let words = word_list(150);
     let comment = "Das ist eine schöne Bemerkung. ".repeat(3000);
     let letters =
         ["Lu", "Ll", "Lo"].map(|class| json!({"pattern": format!(r"^\p{{{class}}}{{1,300}}$")}));

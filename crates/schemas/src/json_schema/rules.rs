@@ -134,6 +134,21 @@ impl SubschemaGraph {
             .or_else(|| self.has_endless_loop().then(|| ENDLESS_LOOP.to_owned()))
     }
 
+    /// The patterns of all definitions that are used, with repetitions.
+    pub fn used_patterns(&self) -> Vec<&SchemaPattern> {
+        let (used, mut patterns) = (self.used_subschemas(), Vec::<&SchemaPattern>::new());
+        for rule in used.iter().flat_map(|id| &self.subschemas[*id]) {
+            match rule {
+                JsonSchemaRule::Pattern(pattern) => patterns.push(pattern),
+                JsonSchemaRule::Properties(members) => {
+                    patterns.extend(members.patterns.iter().map(|one| &*one.0));
+                }
+                _ => {}
+            }
+        }
+        patterns
+    }
+
     pub fn uses_formats(&self) -> bool {
         (self.used_subschemas().iter()).any(|id| self.formats.contains_key(id))
     }

@@ -13,10 +13,9 @@ use super::translation::translate_pattern;
 use crate::encode_error::{EncodeResult, WorkBudget};
 use crate::heap_size::{HeapSize, heap_size_of_fields};
 
-/// An automaton is built with each of these limits until it fits. Every attempt counts.
+/// An automaton is built with each of these limits until it fits. Every attempt counts. The last one has room for
+/// about 1,000 words of seven letters and digits in both cases, or twice as many with fewer different characters.
 const SIZES_BYTES: [usize; 3] = [16 << 10, 256 << 10, 4 << 20];
-/// What stays of an attempt. A list of a thousand words fits.
-const TABLE_BYTES_MAX: usize = 1 << 20;
 const TOTAL_BYTES_MAX: usize = 32 << 20;
 /// Building visits each state once for each class of bytes. With more classes than this, the limit shrinks.
 const USUAL_CLASS_COUNT: usize = 16;
@@ -88,7 +87,7 @@ impl AutomatonCompiler {
             let class_count = nfa.byte_classes().alphabet_len().max(USUAL_CLASS_COUNT);
             let config = dense::Config::new()
                 .start_kind(StartKind::Unanchored)
-                .dfa_size_limit(Some(size.min(TABLE_BYTES_MAX)))
+                .dfa_size_limit(Some(size))
                 .determinize_size_limit(Some(size * USUAL_CLASS_COUNT / class_count));
             match dense::Builder::new().configure(config).build_from_nfa(&nfa) {
                 Err(error) if error.is_size_limit_exceeded() => {}

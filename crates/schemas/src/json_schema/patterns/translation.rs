@@ -25,6 +25,8 @@ pub struct TranslatedPattern {
     pub may_differ: bool,
     ignores_case: bool,
     dot_matches_all: bool,
+    /// How many groups are open, from the outermost `(?i:` on.
+    folded_depth: usize,
 }
 
 pub fn translate_pattern(pattern: &str) -> TranslatedPattern {
@@ -51,6 +53,10 @@ impl TranslatedPattern {
         }
         match first {
             '(' => return self.open_group(rest),
+            ')' => {
+                self.folded_depth = self.folded_depth.saturating_sub(1);
+                self.text.push(first);
+            }
             '[' => return self.translate_class(rest),
             '\\' => return self.translate_escape(rest),
             '.' if !self.dot_matches_all => self.text.push_str(r"[^\n\r\u2028\u2029]"),
@@ -65,6 +71,9 @@ impl TranslatedPattern {
     }
 
     fn open_group<'a>(&mut self, rest: &'a str) -> &'a str {
+        if self.folded_depth > 0 || rest.starts_with("?i:") {
+            self.folded_depth += 1;
+        }
         let Some(options) = rest.strip_prefix('?') else {
             self.text.push_str("(?:");
             return rest;
@@ -80,7 +89,8 @@ impl TranslatedPattern {
         let flags = &options[..options.len() - after.len()];
         self.ignores_case |= flags.contains('i');
         self.dot_matches_all |= flags.contains('s');
-        self.may_differ |= !flags.is_empty() && after.starts_with(':');
+        // With the flag `u`, both dialects ignore case by Unicode's simple case folding.
+        self.may_differ |= !matches!(flags, "" | "i") && after.starts_with(':');
         self.text.push_str("(?");
         options
     }
@@ -137,6 +147,9 @@ impl TranslatedPattern {
         };
         let escape = format!("\\{letter}");
         self.may_differ |= letter.is_ascii_alphanumeric() && !PLAIN_ESCAPES.contains(letter);
+        // Where case is ignored, ECMAScript's `\b` takes U+017F and U+212A for letters, and its `\P` negates before it
+        // folds.
+        self.may_differ |= self.folded_depth > 0 && matches!(letter, 'b' | 'P');
         match letter {
             'p' | 'P' => self.add_large_class(UNICODE_CLASS_BYTES),
             'S' => self.add_large_class(0),
