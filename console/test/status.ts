@@ -122,7 +122,7 @@ export async function outageSteps() {
 
   await step("the tier shows no numbers for a partition without a leader", async () => {
     await visit(`tier/${TIERED}`);
-    await sees("no leader answers");
+    await sees("no leader responds");
     assert.deepEqual(await row("no leader").locator(".number").allInnerTexts(), Array(8).fill("–"));
     await sees(/^–$/, tile("In the bucket"));
   });

@@ -10,7 +10,7 @@ pub fn tier_partition(partition: i32, known: Option<&v1::TierPartition>) -> dto:
     let Some(known) = known else {
         return dto::TierPartition {
             partition,
-            failure: Some("no leader answers".to_owned()),
+            failure: Some("no leader responds".to_owned()),
             ..Default::default()
         };
     };

@@ -25,21 +25,21 @@ pub fn write_chunk(bytes: &[u8]) -> anyhow::Result<bool> {
     ignore_broken_pipe(outcome).map(|()| is_open)
 }
 
-/// Like `write_chunk`, but returns true only once the reader of a pipe has taken all of it.
+/// Like `write_chunk` for a pipe, but returns true only once its reader has taken all of it.
 ///
 /// A program such as `head` reads more than it uses. So the last byte is held back until the rest is read: only a
 /// reader that has come back for more can take it.
-pub(crate) fn deliver_chunk(bytes: &[u8]) -> anyhow::Result<bool> {
-    if bytes.is_empty() || !is_stdout_piped() {
+pub(crate) async fn deliver_chunk(bytes: &[u8]) -> anyhow::Result<bool> {
+    if bytes.is_empty() {
         return write_chunk(bytes);
     }
     let (most, last) = bytes.split_at(bytes.len() - 1);
     for part in [most, last] {
-        let mut out = std::io::stdout().lock();
+        let mut out = std::io::stdout();
         let outcome = out.write_all(part).and_then(|()| out.flush());
         let is_written = outcome.is_ok();
         ignore_broken_pipe(outcome)?;
-        if !is_written || !wait_until_pipe_is_read()? {
+        if !is_written || !wait_until_pipe_is_read().await? {
             return Ok(false);
         }
     }
@@ -47,7 +47,7 @@ pub(crate) fn deliver_chunk(bytes: &[u8]) -> anyhow::Result<bool> {
 }
 
 /// Returns false if the reader has ended before that.
-fn wait_until_pipe_is_read() -> anyhow::Result<bool> {
+async fn wait_until_pipe_is_read() -> anyhow::Result<bool> {
     loop {
         // This comes first, because a reader may take the rest and end between the two calls.
         let is_closed = chronik_os::is_output_closed();
@@ -56,7 +56,7 @@ fn wait_until_pipe_is_read() -> anyhow::Result<bool> {
         if unread == 0 || is_closed {
             return Ok(unread == 0);
         }
-        std::thread::sleep(PIPE_POLL_INTERVAL);
+        tokio::time::sleep(PIPE_POLL_INTERVAL).await;
     }
 }
 

@@ -225,7 +225,7 @@ fn a_partition_continues_from_its_one_surviving_replica() {
 }
 
 fn move_to(cluster: &Cluster, topic: &str, broker: i64) {
-    Operator::of(cluster).chronik(&format!("partition reassign {topic}:0={broker}"));
+    Operator::of(cluster).chronik(&format!("partition reassign {topic}:0={broker} --yes"));
     wait_for("the move", DEADLINE, || {
         let partition = cluster.rest().partition(topic, 0)?;
         holds(partition.replicas == [broker], format!("{partition:?}"))

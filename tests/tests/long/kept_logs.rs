@@ -242,7 +242,7 @@ fn a_move_waits_until_an_operator_has_deleted_a_kept_log() {
     cluster.start_service("broker-2");
     wait_for_kept_logs(&cluster, 1);
 
-    operator.chronik("partition reassign orders:0=2");
+    operator.chronik("partition reassign orders:0=2 --yes");
     wait_for_replicas(&cluster, 2);
     wait_for_kept_logs(&cluster, 1);
     operator.chronik("broker delete-kept-logs 2 --all --yes");

@@ -12,7 +12,7 @@ use super::template::RecordTemplate;
 use super::{gateway_client, parse_header, parse_record_format};
 use crate::access::{AccessFlags, OutputFormat};
 use crate::paths::topic_path;
-use crate::units;
+use crate::{output, units};
 
 /// What the table shows of a key or value.
 const PREVIEW_BYTES: u32 = 4_096;
@@ -129,7 +129,8 @@ impl ConsumeArgs {
         let client = gateway_client(&self.access).await?;
         let mut search = RecordSearcher::new(&client, &topic, self.search_request(), &self.access);
         let mut printer = RecordPrinter::new(self.format(), &self.name);
-        printer.waits_for_reader = self.group.is_some();
+        // A group commits only what the next program has read.
+        let waits_for_reader = self.group.is_some() && output::is_stdout_piped();
         let mut left = self.count.unwrap_or(u64::MAX);
         let mut continues = true;
         if let Some(count) = self.last {
@@ -141,7 +142,12 @@ impl ConsumeArgs {
         while continues && left > 0 {
             let found = search.next_page(left).await?;
             left = left.saturating_sub(found.records.len() as u64);
-            let is_printed = search.bar.suspend(|| printer.print(&found.records))?;
+            let is_printed = if waits_for_reader {
+                let text = search.bar.suspend(|| printer.render(&found.records))?;
+                output::deliver_chunk(&text).await?
+            } else {
+                search.bar.suspend(|| printer.print(&found.records))?
+            };
             if is_printed {
                 search.commit_group_offsets().await?;
             }

@@ -41,8 +41,6 @@ pub struct RecordPrinter {
     /// Zero until the titles are printed. Columns only grow.
     widths: [usize; TITLES.len()],
     undecoded_count: usize,
-    /// Whether records count as printed only once the next program of a pipe has read them.
-    pub waits_for_reader: bool,
 }
 
 impl RecordPrinter {
@@ -52,20 +50,18 @@ impl RecordPrinter {
             widths: Default::default(),
             topic: topic.to_owned(),
             undecoded_count: 0,
-            waits_for_reader: false,
         }
     }
 
     /// Returns false once standard output is closed.
     pub fn print(&mut self, records: &[FoundRecord]) -> anyhow::Result<bool> {
+        output::write_chunk(&self.render(records)?)
+    }
+
+    pub fn render(&mut self, records: &[FoundRecord]) -> anyhow::Result<Vec<u8>> {
         self.report_decoding_errors(records);
-        let write = if self.waits_for_reader {
-            output::deliver_chunk
-        } else {
-            output::write_chunk
-        };
         if self.format == RecordOutputFormat::Table {
-            return write(self.render_rows(records)?.as_bytes());
+            return Ok(self.render_rows(records)?.into_bytes());
         }
         let is_terminal = std::io::stdout().is_terminal();
         let mut text = Vec::new();
@@ -86,7 +82,7 @@ impl RecordPrinter {
                 text.push(b'\n');
             }
         }
-        write(&text)
+        Ok(text)
     }
 
     /// The first record that was not decoded has its own warning. This adds their number.

@@ -141,7 +141,7 @@ fn describe_bucket_only_records(topic: &TierTopic) -> Vec<String> {
         let name = format!("{}-{}", cell(&topic.name), row.partition);
         let offsets = match row.log_start_offset.zip(row.local_start_offset) {
             None | Some((..0, _)) => {
-                format!("{name}: its leader does not answer, so the offsets are unknown")
+                format!("{name}: its leader does not respond, so the offsets are unknown")
             }
             Some((first, end)) if first < end => {
                 let last = end - 1;
