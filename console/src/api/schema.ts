@@ -117,6 +117,7 @@ export interface components {
       unknown_count: number;
     };
     ChosenTopic: {
+      fingerprint?: string | null;
       name?: string | null;
       topic_id: string;
     };
@@ -258,6 +259,7 @@ export interface components {
       configs: {
         [key: string]: string;
       };
+      fingerprint?: string | null;
       later_configs?: {
         [key: string]: string;
       };
@@ -1825,6 +1827,7 @@ export interface components {
       internal: boolean;
       mirror?: string | null;
       name: string;
+      offline_count?: number | null;
       partition_count: number;
       replication_factor: number;
       retention?: components["schemas"]["TopicRetention"] | null;
