@@ -263,7 +263,7 @@ mod tests {
         );
         check::<NewTopicRecoveries>(
             r#"{"topics": [{"a`, expected `b": 1}]}"#,
-            r#"topics[0] has an unknown field "a`, expected `b"; known fields are topic_id, name"#,
+            r#"topics[0] has an unknown field "a`, expected `b"; known fields are topic_id, name, fingerprint"#,
         );
     }
 
