@@ -147,7 +147,9 @@ fn delete_and_compact(cluster: &mut Cluster, ledger: &mut Ledger) {
     );
     run(
         cluster,
-        &format!("topic alter-config {SCHEMAS} --delete segment.ms"),
+        &format!(
+            "topic alter-config {SCHEMAS} --delete segment.ms --delete delete.retention.ms --yes"
+        ),
     );
 
     for gateway in GATEWAYS {
