@@ -114,7 +114,7 @@ pub struct RestoreSummary {
 }
 
 /// Makes the data folder of a controller from a backup, or from the database of a stopped controller. A backup with
-/// users or ACLs needs `revives_rights`, because nothing can tell which of them were revoked since.
+/// users or ACLs needs `revives_rights`, because it is unknown which of them were revoked after the backup.
 pub fn restore<'a>(
     config: &'a Config,
     from: &'a Path,

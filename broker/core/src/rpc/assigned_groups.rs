@@ -87,7 +87,7 @@ impl AssignedGroups for AssignedGroupsService {
         let describe = move |table: &GroupTable| table.assigned_group(&id, kind).map(group_to_wire);
         let described = async { self.coordinator(raft_group_id)?.read(describe).await? };
         Ok(Response::new(described.await.unwrap_or_else(|error| {
-            // These are Kafka's words, by which tools tell the two causes of GROUP_ID_NOT_FOUND apart.
+            // These are Kafka's messages. Tools use them to distinguish the two causes of GROUP_ID_NOT_FOUND.
             let id = group.consumer_group;
             let error_message = match (error, kind) {
                 (GroupError::UnknownGroup, _) => format!("Group {id} not found."),

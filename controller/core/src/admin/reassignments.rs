@@ -140,8 +140,8 @@ fn is_decommissioned(image: &ClusterImage, id: BrokerId) -> bool {
     broker.is_some_and(|broker| broker.drain == DrainMode::Replicas)
 }
 
-/// Refuses to cancel a move that would be requested again, and would then copy everything anew. A move to a broker that
-/// is down may be cancelled, since the next one gets another target.
+/// Refuses to cancel a move that would be requested again, and would then restart its copy. A move to a broker that is
+/// down may be cancelled, since the next one gets another target.
 fn check_cancellation_lasts(
     image: &ClusterImage,
     partition: &Partition,

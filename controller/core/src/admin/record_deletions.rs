@@ -1,4 +1,4 @@
-//! Adds a deletion of records to its topic's history. Brokers delete records, so only a report tells the controllers.
+//! Adds a deletion of records to its topic's history. Brokers delete the records, so a gateway has to report it.
 
 use chronik_controller_metadata::command::{Command, DeletedRecordCounts};
 use chronik_controller_metadata::error;

@@ -1,5 +1,5 @@
 //! The four APIs for delegation tokens, which are refused as by an Apache Kafka that has them switched off. They are
-//! advertised because monitors tell a cluster's version from its list of APIs.
+//! advertised because monitors infer a cluster's version from its list of APIs.
 
 use chronik_security::principal::IdentitySource;
 

@@ -1,4 +1,4 @@
-//! Replaces the characters that a pattern cannot tell apart by one symbol. A class such as `\p{L}` has hundreds of
+//! Maps all characters that are equivalent for a pattern to one symbol. A class such as `\p{L}` has hundreds of
 //! ranges, which an automaton would need again for each counted repeat.
 //!
 //! Invariant: ASCII stands for itself, so most texts need no replacing, and anchors keep their meaning.
