@@ -154,7 +154,7 @@ fn folders_that_return_after_a_start_without_them_serve_again() {
 }
 
 #[test]
-fn a_group_reads_the_records_that_reuse_the_offsets_of_lost_ones() {
+fn a_groups_position_goes_back_to_the_first_lost_offset() {
     let options =
         Options::one_controller().with_setting("CHRONIK_GATEWAY_OFFSETS_TOPIC__PARTITIONS", 1);
     let mut cluster = Cluster::start_with("rewound-group", options);

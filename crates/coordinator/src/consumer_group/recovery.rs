@@ -2,7 +2,8 @@
 //! to other records now, so a group that had read beyond it would skip them.
 //!
 //! Invariant: a position from before the partition's last recovery is read as at most that recovery's end. Nothing is
-//! rewritten, so this also holds for a group whose coordinator was down during the recovery.
+//! rewritten, so this also holds for a group whose coordinator was down during the recovery. But if a consumer
+//! commits its old position again without a leader epoch, that counts as a new position.
 
 use chronik_proto::v1;
 use chronik_types::id::TopicId;
