@@ -51,9 +51,9 @@ impl SurveyWitnesses {
 
 /// Whether the logs that name these members all end before `replica` was assigned.
 ///
-/// Suppose that A and B have committed a record, and A' replaces A after the loss of its disk. The leader that then adds
-/// A' has the record, like every log that has this membership or a later one. If B loses writes and no such log is left,
-/// the record may be only in A's lost folder, or among the entries that A' cannot report.
+/// Suppose that A and B have committed a record, and A' replaces A after the loss of its disk. The leader that then
+/// adds A' has the record, like every log that has this membership or a later one. If B loses writes and no such log is
+/// left, the record may be only in A's lost folder, or among the entries that A' cannot report.
 pub fn are_older_than<'a>(
     members: impl Iterator<Item = &'a ReplicaId>,
     replica: &ReplicaId,
