@@ -15,6 +15,7 @@ use crate::runtime::batch::{CoordinatorRecord, UnreadableRecord, parse_versioned
 use crate::runtime::fields::{
     for_each_tag, get_bytes, get_i16, get_i32, get_i64, get_string, get_versioned_length,
     get_versioned_string, put_compact_string, put_length, put_nullable_string, put_string, put_tag,
+    skip_tags,
 };
 
 /// Chronik's own tagged field of a committed offset, far above Kafka's: the recovery epoch, and the expiry time or -1.
@@ -165,12 +166,13 @@ impl OffsetCommitValue {
             let (mut topic_id, mut recovery_epoch) = (Uuid::nil(), None);
             if version >= 4 {
                 for_each_tag(bytes, |tag, mut value| {
-                    if let (0, Ok(id)) = (tag, Uuid::from_slice(value)) {
-                        topic_id = id;
+                    if tag == 0 {
+                        topic_id = Uuid::from_slice(value).ok()?;
                     } else if tag == RECOVERY_TAG {
-                        recovery_epoch = get_i32(&mut value);
-                        expire = get_i64(&mut value).unwrap_or(-1);
+                        recovery_epoch = Some(get_i32(&mut value)?);
+                        expire = get_i64(&mut value)?;
                     }
+                    Some(())
                 })?;
             }
             Some(OffsetCommitValue {
@@ -249,7 +251,7 @@ fn parse_group(bytes: &mut &[u8], version: i16) -> Option<GroupMetadataValue> {
         members.push(parse_member(bytes, version)?);
     }
     if flexible {
-        for_each_tag(bytes, |_, _| {})?;
+        skip_tags(bytes)?;
     }
     Some(GroupMetadataValue {
         protocol_type,
@@ -280,7 +282,7 @@ fn parse_member(bytes: &mut &[u8], version: i16) -> Option<GroupMemberValue> {
     let subscription = get_bytes(bytes, flexible)?;
     let assignment = get_bytes(bytes, flexible)?;
     if flexible {
-        for_each_tag(bytes, |_, _| {})?;
+        skip_tags(bytes)?;
     }
     Some(GroupMemberValue {
         member_id,

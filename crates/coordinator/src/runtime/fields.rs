@@ -144,15 +144,24 @@ pub fn get_tag_zero<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
         if tag == 0 {
             first = Some(value);
         }
+        Some(())
     })?;
     Some(first)
 }
 
-pub fn for_each_tag<'a>(bytes: &mut &'a [u8], mut each: impl FnMut(u64, &'a [u8])) -> Option<()> {
+pub fn skip_tags(bytes: &mut &[u8]) -> Option<()> {
+    for_each_tag(bytes, |_, _| Some(()))
+}
+
+/// Fails if `each` does: a field that is there but unreadable must not get its default.
+pub fn for_each_tag<'a>(
+    bytes: &mut &'a [u8],
+    mut each: impl FnMut(u64, &'a [u8]) -> Option<()>,
+) -> Option<()> {
     for _ in 0..get_uvarint(bytes)? {
         let tag = get_uvarint(bytes)?;
         let length = usize::try_from(get_uvarint(bytes)?).ok()?;
-        each(tag, bytes.split_off(..length)?);
+        each(tag, bytes.split_off(..length)?)?;
     }
     Some(())
 }

@@ -19,7 +19,7 @@ use super::transaction::{
 use crate::runtime::batch::{CoordinatorRecord, UnreadableRecord, parse_versioned};
 use crate::runtime::fields::{
     for_each_tag, get_i16, get_i32, get_i64, get_string, get_versioned_length,
-    get_versioned_string, put_compact_length, put_compact_string, put_string,
+    get_versioned_string, put_compact_length, put_compact_string, put_string, skip_tags,
 };
 
 const KEY_VERSION: i16 = 0;
@@ -161,16 +161,8 @@ fn parse(bytes: &mut &[u8], version: i16) -> Option<TransactionMetadata> {
         started_ms: get_i64(bytes)?,
         ..TransactionMetadata::new(producer.id, timeout_ms, 0)
     };
-    let mut previous = None;
     if flexible {
-        for_each_tag(bytes, |tag, value| match tag {
-            PREVIOUS_OUTCOME_TAG => previous = Some(value),
-            _ => apply_tag(&mut transaction, tag, value),
-        })?;
-    }
-    // This field has no default to fall back on: without it, markers would be lost.
-    if let Some(mut value) = previous {
-        transaction.previous = Some(Box::new(parse_outcome(&mut value)?));
+        for_each_tag(bytes, |tag, value| apply_tag(&mut transaction, tag, value))?;
     }
     Some(transaction)
 }
@@ -197,7 +189,7 @@ fn parse_partitions(bytes: &mut &[u8], flexible: bool) -> Option<TransactionPart
             partitions.insert(get_i32(bytes)?);
         }
         if flexible {
-            for_each_tag(bytes, |_, _| {})?;
+            skip_tags(bytes)?;
         }
         if !partitions.is_empty() {
             topics.insert(topic, partitions);
@@ -206,30 +198,18 @@ fn parse_partitions(bytes: &mut &[u8], flexible: bool) -> Option<TransactionPart
     Some(topics)
 }
 
-fn apply_tag(transaction: &mut TransactionMetadata, tag: u64, mut value: &[u8]) {
+fn apply_tag(transaction: &mut TransactionMetadata, tag: u64, mut value: &[u8]) -> Option<()> {
+    let value = &mut value;
     match tag {
-        PREVIOUS_PRODUCER_ID_TAG => {
-            let id = get_i64(&mut value).map(ProducerId);
-            transaction.previous_producer_id = id.unwrap_or(NO_PRODUCER);
-        }
-        NEXT_PRODUCER_ID_TAG => {
-            let id = get_i64(&mut value).map(ProducerId);
-            transaction.next_producer_id = id.unwrap_or(NO_PRODUCER);
-        }
-        VERSION_TAG => {
-            let version = get_i16(&mut value).and_then(|version| u32::try_from(version).ok());
-            transaction.version = version.unwrap_or(0);
-        }
-        LAST_EPOCH_TAG => {
-            let epoch = get_i16(&mut value).map(ProducerEpoch);
-            transaction.last_epoch = epoch.unwrap_or(NO_EPOCH);
-        }
-        IMAGE_REVISION_TAG => {
-            let revision = get_i64(&mut value).and_then(|revision| u64::try_from(revision).ok());
-            transaction.image_revision = revision.unwrap_or(0);
-        }
+        PREVIOUS_PRODUCER_ID_TAG => transaction.previous_producer_id = ProducerId(get_i64(value)?),
+        NEXT_PRODUCER_ID_TAG => transaction.next_producer_id = ProducerId(get_i64(value)?),
+        VERSION_TAG => transaction.version = u32::try_from(get_i16(value)?).ok()?,
+        LAST_EPOCH_TAG => transaction.last_epoch = ProducerEpoch(get_i16(value)?),
+        IMAGE_REVISION_TAG => transaction.image_revision = value.try_get_u64().ok()?,
+        PREVIOUS_OUTCOME_TAG => transaction.previous = Some(Box::new(parse_outcome(value)?)),
         _ => {}
     }
+    Some(())
 }
 
 #[cfg(test)]
@@ -336,6 +316,31 @@ mod tests {
         let topic_count_at = written.len() - 9;
         written[topic_count_at] += 1;
         assert!(parse_value(&written).is_err());
+    }
+
+    #[test]
+    fn a_short_tagged_field_is_unreadable() {
+        let untagged = encode(&TransactionMetadata::new(ProducerId(5), 7, 9));
+        let parse_with_one_byte_in = |tag| {
+            let mut bytes = BytesMut::from(&untagged[..untagged.len() - 1]);
+            bytes.put_u8(1);
+            put_uvarint(&mut bytes, tag);
+            bytes.extend_from_slice(&[1, 0]);
+            parse_value(&bytes)
+        };
+        for tag in [
+            PREVIOUS_PRODUCER_ID_TAG,
+            NEXT_PRODUCER_ID_TAG,
+            VERSION_TAG,
+            LAST_EPOCH_TAG,
+            IMAGE_REVISION_TAG,
+        ] {
+            assert!(parse_with_one_byte_in(tag).is_err(), "{tag}");
+        }
+        assert!(
+            parse_with_one_byte_in(77).is_ok(),
+            "an unknown field is skipped"
+        );
     }
 
     #[test]

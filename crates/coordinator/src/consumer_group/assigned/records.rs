@@ -18,7 +18,7 @@ use crate::runtime::batch::{CoordinatorRecord, UnreadableRecord};
 use crate::runtime::fields::{
     for_each_tag, get_bytes, get_compact_list, get_i16, get_i32, get_i64, get_string, get_tag_zero,
     get_versioned_string, put_compact_length, put_compact_list, put_compact_nullable_string,
-    put_compact_string, put_string, put_tag, put_tags,
+    put_compact_string, put_string, put_tag, put_tags, skip_tags,
 };
 
 /// What one record says about its group. `None` is a tombstone.
@@ -287,10 +287,11 @@ fn get_member_metadata(bytes: &mut &[u8], kind: GroupKind) -> Option<MemberMetad
     let mut caller = None;
     for_each_tag(&mut &bytes[..], |tag, value| {
         if tag == CALLER_TAG {
-            caller = Some(v1::MemberCaller::decode(value));
+            caller = Some(v1::MemberCaller::decode(value).ok()?);
         }
+        Some(())
     })?;
-    member_metadata.caller = caller.transpose().ok()?.map(Box::new);
+    member_metadata.caller = caller.map(Box::new);
     if let Some(mut tag) = get_tag_zero(bytes)?
         && tag.try_get_u8().ok()? == 1
     {
@@ -298,7 +299,7 @@ fn get_member_metadata(bytes: &mut &[u8], kind: GroupKind) -> Option<MemberMetad
             session_timeout_ms: get_i32(&mut tag)?,
             protocols: get_compact_list(&mut tag, |bytes| {
                 let protocol = (nullable(bytes)??, get_bytes(bytes, true)?);
-                for_each_tag(bytes, |_, _| {}).map(|()| protocol)
+                skip_tags(bytes).map(|()| protocol)
             })?,
         });
     }
@@ -375,9 +376,12 @@ fn get_partitions_with_epochs(bytes: &mut &[u8], epoch: i32) -> Option<Partition
     get_compact_list::<(), ()>(bytes, |bytes| {
         let topic = get_topic_id(bytes)?;
         let partitions: Vec<i32> = get_compact_list(bytes, get_i32)?;
-        let epochs: Option<Vec<i32>> =
-            get_tag_zero(bytes)?.and_then(|mut tag| get_compact_list(&mut tag, get_i32));
-        let epochs = epochs.into_iter().flatten().chain(std::iter::repeat(epoch));
+        let epochs: Vec<i32> = match get_tag_zero(bytes)? {
+            // The list may be null.
+            None | Some([0]) => Vec::new(),
+            Some(mut tag) => get_compact_list(&mut tag, get_i32)?,
+        };
+        let epochs = epochs.into_iter().chain(std::iter::repeat(epoch));
         held.extend(
             partitions
                 .into_iter()

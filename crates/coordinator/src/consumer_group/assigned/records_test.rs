@@ -131,3 +131,17 @@ fn records_and_their_tombstones_are_read_back() {
         }
     }
 }
+
+#[test]
+fn short_epochs_of_partitions_are_unreadable() {
+    let epochs_of = |tags: &[u8]| {
+        // One topic with one partition.
+        let bytes = [&[2][..], &[7; 16], &[2, 0, 0, 0, 3], tags].concat();
+        let held = get_partitions_with_epochs(&mut &bytes[..], 9)?;
+        Some(Vec::from_iter(held.into_values()))
+    };
+    assert_eq!(epochs_of(&[0]), Some(vec![9]));
+    assert_eq!(epochs_of(&[1, 0, 1, 0]), Some(vec![9]));
+    assert_eq!(epochs_of(&[1, 0, 5, 2, 0, 0, 0, 4]), Some(vec![4]));
+    assert_eq!(epochs_of(&[1, 0, 4, 2, 0, 0, 0]), None);
+}

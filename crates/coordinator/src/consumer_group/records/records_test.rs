@@ -113,6 +113,28 @@ fn offset_records_have_kafkas_bytes() {
 }
 
 #[test]
+fn a_short_tagged_field_of_an_offset_is_unreadable() {
+    for (tag, whole_bytes) in [(0, 16), (RECOVERY_TAG, 12)] {
+        for size_bytes in 0..=whole_bytes {
+            let mut bytes = BytesMut::new();
+            bytes.put_i16(4);
+            bytes.put_i64(5);
+            bytes.put_i32(2);
+            put_compact_string(&mut bytes, "m");
+            bytes.put_i64(9);
+            bytes.put_u8(1);
+            put_tag(&mut bytes, tag, &vec![0; size_bytes]);
+            let parsed = OffsetCommitValue::parse(&bytes);
+            assert_eq!(
+                parsed.is_ok(),
+                size_bytes == whole_bytes,
+                "{tag}, {size_bytes} bytes: {parsed:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn group_records_have_kafkas_bytes() {
     assert_eq!(&group_key("g")[..], [0, 2, 0, 1, b'g']);
     let empty = GroupMetadataValue {
