@@ -1,7 +1,8 @@
-//! A cluster of real processes, started by `chronik dev` on free ports in a folder of its own.
+//! A cluster of real processes, started by `chronik dev` on free ports in a folder of its own. The checker's `Fleet`
+//! writes the configuration files itself, and uses everything else of this type.
 //!
-//! Invariants: a process that a test has killed is restarted with the configuration file that `chronik dev` wrote for
-//! it. All processes end when the `Cluster` is dropped. Data and logs of a failed test are kept.
+//! Invariants: a process that a test has killed is restarted with the same configuration file. All processes end when
+//! the `Cluster` is dropped. Data and logs of a failed test are kept.
 
 mod configs;
 mod logs;
@@ -11,7 +12,7 @@ mod secured;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -159,14 +160,15 @@ impl Options {
     }
 }
 
-/// One process of the cluster, as `chronik dev` reported it.
-#[derive(Debug, Clone)]
+/// One process of the cluster.
+#[derive(Debug, Clone, Default)]
 pub struct Service {
     pub name: String,
     pub id: String,
-    /// The program that `chronik dev` started for it.
     pub binary: PathBuf,
     pub arguments: Vec<String>,
+    /// The variables that only this service gets.
+    pub environment: Vec<(String, String)>,
     pub config: PathBuf,
     pub log: PathBuf,
     /// Address of `/metrics`, `/healthz`, `/readyz`.
@@ -183,16 +185,17 @@ pub struct Cluster {
     name: String,
     options: Options,
     folder: PathBuf,
+    removes_folder: bool,
     launcher: Option<InteractiveProcess>,
-    services: BTreeMap<String, Service>,
-    /// Services that the test itself has restarted.
-    restarted: BTreeMap<String, OwnChild>,
-    kafka: Vec<String>,
-    rest_addresses: Vec<String>,
+    pub(crate) services: BTreeMap<String, Service>,
+    /// The processes that the test itself has started, and not yet reaped.
+    pub(crate) children: BTreeMap<String, OwnChild>,
+    pub(crate) kafka: Vec<String>,
+    pub(crate) rest_addresses: Vec<String>,
     started_in: Duration,
     login: Option<Login>,
     /// Reserves the ports of added listeners, and those of the services once the launcher has ended.
-    ports: Ports,
+    pub(crate) ports: Ports,
     // The last field, so that it is dropped last: the next test may start when all processes have ended.
     _permit: Option<ClusterPermit>,
 }
@@ -223,31 +226,46 @@ impl Cluster {
         Self::start_in(None, name, options)
     }
 
-    fn start_in(permit: Option<ClusterPermit>, name: &str, options: Options) -> Self {
+    fn start_in(permit: Option<ClusterPermit>, name: &str, mut options: Options) -> Self {
         let folder = tempfile::Builder::new()
             .prefix(&format!("chronik-test-{name}-"))
             .tempdir()
             .expect("the temporary folder is writable")
             .keep();
-        let mut cluster = Self {
+        let (variable, mode) = ONLY_HEALING;
+        options
+            .environment
+            .insert(0, (variable.to_owned(), mode.to_owned()));
+        let mut cluster = Self::new(permit, name, folder, options);
+        cluster.removes_folder = true;
+        if cluster.options.service_tls {
+            cluster.issue_service_certificates();
+        }
+        cluster.launch();
+        cluster
+    }
+
+    /// A cluster without services, in a folder that outlasts it. The caller adds them, and starts each one.
+    pub(crate) fn empty(folder: &Path) -> Self {
+        Self::new(None, "cluster", folder.to_owned(), Options::default())
+    }
+
+    fn new(permit: Option<ClusterPermit>, name: &str, folder: PathBuf, options: Options) -> Self {
+        Self {
             name: name.to_owned(),
             options,
             folder,
+            removes_folder: false,
             launcher: None,
             services: BTreeMap::new(),
-            restarted: BTreeMap::new(),
+            children: BTreeMap::new(),
             kafka: Vec::new(),
             rest_addresses: Vec::new(),
             started_in: Duration::ZERO,
             login: None,
             ports: Ports::default(),
             _permit: permit,
-        };
-        if cluster.options.service_tls {
-            cluster.issue_service_certificates();
         }
-        cluster.launch();
-        cluster
     }
 
     /// Starts `chronik dev` with the cluster's folder. May be called again after `kill_9_everything` or `stop`.
@@ -260,7 +278,7 @@ impl Cluster {
             binary.display()
         );
         let mut command = Command::new(binary);
-        command.envs([SMALL_RESERVE, ONLY_HEALING]);
+        command.envs([SMALL_RESERVE]);
         if self.options.alone {
             // Figures must not depend on the machine's memory.
             command.envs(FULL_BUDGETS);
@@ -305,6 +323,10 @@ impl Cluster {
                 (service.name.clone(), service)
             })
             .collect();
+    }
+
+    pub fn folder(&self) -> &Path {
+        &self.folder
     }
 
     pub fn data_dir(&self) -> PathBuf {
@@ -364,6 +386,13 @@ impl Cluster {
             .unwrap_or_else(|| panic!("the cluster has no {name}"))
     }
 
+    /// Changes count from the service's next start.
+    pub(crate) fn service_mut(&mut self, name: &str) -> &mut Service {
+        self.services
+            .get_mut(name)
+            .unwrap_or_else(|| panic!("the cluster has no {name}"))
+    }
+
     pub fn services(&self) -> impl Iterator<Item = &Service> {
         self.services.values()
     }
@@ -383,7 +412,7 @@ impl Cluster {
     pub fn kill_9(&mut self, name: &str) {
         self.service(name).process.kill_9();
         // Reaps the process, if the test itself had started it.
-        self.restarted.remove(name);
+        self.children.remove(name);
     }
 
     /// kill -9 of a service, then starts it and waits until it is ready.
@@ -404,7 +433,7 @@ impl Cluster {
         });
         let took = began.elapsed();
         // Reaps the process, if the test itself had started it.
-        self.restarted.remove(name);
+        self.children.remove(name);
         took
     }
 
@@ -415,22 +444,26 @@ impl Cluster {
 
     /// Like `start_service`, with additional environment variables.
     pub fn start_service_with(&mut self, name: &str, environment: &[(&str, &str)]) {
-        let service = self.service(name).clone();
+        let service = self.service(name);
         assert!(!service.process.is_alive(), "{name} runs already");
+        let child = spawn(
+            self.command(name).envs(environment.iter().copied()),
+            &service.log,
+        );
+        self.service_mut(name).process = ProcessId::of(child.0.id()).unwrap_or_default();
+        self.children.insert(name.to_owned(), child);
+    }
+
+    /// The command that starts a service.
+    pub(crate) fn command(&self, name: &str) -> Command {
+        let service = self.service(name);
         let mut command = Command::new(&service.binary);
         command
             .args(&service.arguments)
-            .envs([SMALL_RESERVE, ONLY_HEALING])
+            .envs([SMALL_RESERVE])
             .envs(self.options.environment.iter().cloned())
-            .envs(environment.iter().copied());
-        let child = spawn(&mut command, &service.log);
-        let process = ProcessId::of(child.0.id())
-            .unwrap_or_else(|| panic!("{name} ended at once, see {}", service.log.display()));
-        self.services
-            .get_mut(name)
-            .expect("looked up above")
-            .process = process;
-        self.restarted.insert(name.to_owned(), child);
+            .envs(service.environment.iter().cloned());
+        command
     }
 
     /// Waits until `/readyz` of a service succeeds.
@@ -464,7 +497,7 @@ impl Cluster {
         for service in self.services.values() {
             service.process.kill_9();
         }
-        self.restarted.clear();
+        self.children.clear();
         self.keep_ports();
     }
 
@@ -494,7 +527,7 @@ impl Cluster {
         self.assert_controllers_agree();
         // The order of `chronik dev`: services that others depend on stop last.
         for role in ["gateway", "broker", "controller"] {
-            for (name, child) in &mut self.restarted {
+            for (name, child) in &mut self.children {
                 if name.starts_with(role) {
                     child.terminate();
                     let status = child.wait(name, STOP_DEADLINE);
@@ -502,7 +535,7 @@ impl Cluster {
                 }
             }
         }
-        self.restarted.clear();
+        self.children.clear();
         // There is no launcher after `kill_9_everything`. Then the test itself has started all services that run.
         if let Some(launcher) = self.launcher.take() {
             launcher.child().terminate();
@@ -524,13 +557,13 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             self.show_logs();
         }
-        self.restarted.clear();
+        self.children.clear();
         // This kills the launcher, and the kernel then kills its children.
         drop(self.launcher.take());
         for service in self.services.values() {
             service.process.signal(libc::SIGKILL);
         }
-        if !keeps_files() {
+        if self.removes_folder && !keeps_files() {
             let _ = std::fs::remove_dir_all(&self.folder);
         }
     }
@@ -555,6 +588,7 @@ impl Service {
             id: text("id"),
             binary: PathBuf::from(text("binary")),
             arguments: strings(&value["arguments"]),
+            environment: Vec::new(),
             config: PathBuf::from(text("config")),
             log: PathBuf::from(text("log")),
             http: text("http"),

@@ -26,8 +26,8 @@ pub fn dies_with_us(command: &mut Command) -> &mut Command {
     }
 }
 
-/// A process, identified by pid and start time: a pid alone may have been reused.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A process, identified by pid and start time: a pid alone may have been reused. The default never runs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProcessId {
     pub pid: u32,
     started: String,

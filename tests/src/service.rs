@@ -3,14 +3,11 @@
 use std::fs::File;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use crate::process::OwnChild;
 use crate::rest::Rest;
-use crate::tools::{Finished, run};
 use crate::wait::holds;
 
-const RESTORE_DEADLINE: Duration = Duration::from_secs(120);
 /// Begins the text that stands for a log that cannot be read.
 pub const UNREADABLE: &str = "ERROR cannot read";
 
@@ -38,28 +35,6 @@ pub fn check_ready(http: &Rest) -> Result<(), String> {
     let response = http.ask(reqwest::Method::GET, "/readyz", None);
     let status = response.ok_or("no response")?.status;
     holds(status == 200, format!("/readyz: {status}"))
-}
-
-/// Makes the data folder of a controller from a backup.
-pub fn restore_controller(binary: &Path, config: &Path, backup: &Path) -> Finished {
-    const REVIVE_RIGHTS: &str = "--revive-rights";
-    let restore = || {
-        let mut command = Command::new(binary);
-        command.args(["controller", "restore"]);
-        command
-    };
-    let mut command = restore();
-    // The program of a recorded release may lack the flag.
-    let help = run(restore().arg("--help"), "", RESTORE_DEADLINE);
-    if help.stdout.contains(REVIVE_RIGHTS) {
-        command.arg(REVIVE_RIGHTS);
-    }
-    command
-        .arg("--from")
-        .arg(backup)
-        .arg("--config")
-        .arg(config);
-    run(&mut command, "", RESTORE_DEADLINE)
 }
 
 /// Whether a cluster that ends now leaves its data and logs.

@@ -22,12 +22,12 @@ pub fn create_topics(fleet: &Fleet, options: &Options) {
             LETTERS_TOPIC,
             json!({"errors.deadletterqueue.group.enable": "true"}),
         );
-        if let Some(login) = fleet.login() {
+        if let Some(login) = fleet.client_login() {
             let user = login.user;
             fleet.operator().chronik(&format!(
                 "acl add --user {user} --operation read --topic {LETTERS_TOPIC}"
             ));
-            fleet.wait_until_spread(DEADLINE);
+            fleet.wait_until_spread_within(DEADLINE);
         }
     }
     if options.runs("holds") {

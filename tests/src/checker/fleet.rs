@@ -1,5 +1,5 @@
-//! The cluster under test: controllers, brokers and gateways as separate processes, and an S3 server. Connections
-//! between them go through the relays of `network`. That is why `chronik dev` cannot start them.
+//! The cluster under test, with an S3 server and faults that last until they are lifted. Connections between its
+//! services go through the relays of `network`, so `layout` writes their files in place of `chronik dev`.
 //!
 //! After `settle`, every service runs unless a fault keeps it down. A process that exits without being stopped is
 //! recorded as a crash. All processes die with the thread that created the fleet.
@@ -10,19 +10,19 @@ mod layout;
 mod secured;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use super::network::Network;
 use super::stall::{LOG_THREAD, Stall};
 use crate::bin_dir;
-use crate::cluster::SMALL_RESERVE;
-use crate::ports::Ports;
+use crate::cluster::Cluster;
 use crate::process::OwnChild;
 use crate::rest::Rest;
 use crate::s3::{self, S3Server};
-use crate::service::{check_ready, spawn};
+use crate::service::check_ready;
 use crate::wait::{holds, within};
 use layout::Layout;
 pub use secured::MIRROR_CREDENTIALS;
@@ -91,35 +91,31 @@ impl Default for Shape {
     }
 }
 
-struct Service {
-    binary: PathBuf,
-    /// `None` for a program that is only this service.
-    subcommand: Option<&'static str>,
-    config: PathBuf,
-    log: PathBuf,
-    http: String,
-    environment: Vec<(String, String)>,
-    child: Option<OwnChild>,
-    /// Faults that keep the service down, paused, or its disk stalled.
+/// The faults that keep a service down, paused, or its disk stalled.
+#[derive(Default)]
+struct ServiceFaults {
     held_down: BTreeSet<usize>,
     paused: BTreeSet<usize>,
     stalls: BTreeMap<usize, Stall>,
 }
 
+/// Its `Cluster` can be read through it. Only the fleet starts and stops services, so that it can tell crashes.
 pub struct Fleet {
-    folder: PathBuf,
-    services: BTreeMap<String, Service>,
+    faults: BTreeMap<String, ServiceFaults>,
+    cluster: Cluster,
     network: Network,
-    kafka: Vec<String>,
-    rest: Vec<String>,
     secrets: Option<Secrets>,
     crashes: Vec<String>,
-    /// Leads the services to the bucket.
-    environment: Vec<(String, String)>,
     /// `None` in a second cluster.
     pub(super) s3: Option<S3Server>,
-    // Keeps the ports reserved while their services are down.
-    ports: Ports,
+}
+
+impl Deref for Fleet {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        &self.cluster
+    }
 }
 
 impl Fleet {
@@ -129,66 +125,57 @@ impl Fleet {
         let mut layout = Layout::of(folder, shape, secrets);
         let s3 = S3Server::start();
         let environment = s3::environment(&layout.relay_to(S3_SERVER, s3.address()));
-        Self::launch(layout, environment, Some(s3))
+        Self::start_services(layout, &environment, Some(s3))
     }
 
-    fn launch(layout: Layout, environment: Vec<(String, String)>, s3: Option<S3Server>) -> Self {
+    /// `environment` leads the services to the bucket.
+    fn start_services(
+        layout: Layout,
+        environment: &[(String, String)],
+        s3: Option<S3Server>,
+    ) -> Self {
+        let (mut cluster, mut faults) = (layout.cluster, BTreeMap::new());
+        for (name, service) in &mut cluster.services {
+            service.environment = [environment, &service.environment].concat();
+            faults.insert(name.clone(), ServiceFaults::default());
+        }
+        if let Some(secrets) = &layout.secrets {
+            cluster.log_in(secrets.admin.clone());
+        }
         let mut fleet = Self {
-            folder: layout.folder,
-            services: layout.services,
+            faults,
+            cluster,
             network: layout.network,
-            kafka: layout.kafka,
-            rest: layout.rest,
             secrets: layout.secrets,
             crashes: Vec::new(),
-            environment,
             s3,
-            ports: layout.ports,
         };
         fleet.settle();
         for name in fleet.names("") {
             if let Err(why) = fleet.wait_until_ready(&name, READY_DEADLINE) {
-                panic!("{why}; files are in {}", fleet.folder.display());
+                panic!("{why}; files are in {}", fleet.folder().display());
             }
         }
         fleet.admit_clients();
         fleet
     }
 
-    pub fn folder(&self) -> &Path {
-        &self.folder
-    }
-
     pub fn network(&self) -> &Network {
         &self.network
     }
 
-    /// The Kafka address of each broker, comma-separated. Without a load balancer, those at each gateway in turn.
-    pub fn bootstrap(&self) -> String {
-        self.kafka.join(",")
-    }
-
-    pub fn rest_addresses(&self) -> &[String] {
-        &self.rest
-    }
-
-    /// A client with the normal time limit.
-    pub fn rest(&self) -> Rest {
-        Rest::new(self.rest.clone()).as_user(self.admin())
-    }
-
     /// A client with a short time limit, for use while faults are active.
     pub fn quick_rest(&self) -> Rest {
-        Rest::with_deadline(self.rest.clone(), ASK_DEADLINE).as_user(self.admin())
+        Rest::with_deadline(self.rest_addresses().to_vec(), ASK_DEADLINE).as_user(self.login())
     }
 
     fn quick_http(&self, name: &str) -> Rest {
-        Rest::with_deadline(vec![self.http_address(name)], ASK_DEADLINE).as_user(self.admin())
+        Rest::with_deadline(vec![self.http_address(name)], ASK_DEADLINE).as_user(self.login())
     }
 
     /// Names of the services of a role, or of all services if it is empty.
     pub fn names(&self, role: &str) -> Vec<String> {
-        let names = self.services.keys();
+        let names = self.faults.keys();
         names
             .filter(|name| name.starts_with(role))
             .cloned()
@@ -196,25 +183,22 @@ impl Fleet {
     }
 
     pub fn is_up(&self, name: &str) -> bool {
-        self.services[name].child.is_some()
+        self.cluster.children.contains_key(name)
     }
 
     /// kill -9. The services stay down until the fault is lifted.
     pub fn kill(&mut self, fault: usize, names: &[String]) {
-        let mut ending = Vec::new();
+        let mut ending: Vec<OwnChild> = Vec::new();
         for name in names {
-            let service = self.service(name);
-            service.held_down.insert(fault);
-            if let Some(child) = service.child.take() {
-                ending.push(child);
-            }
+            self.faults_of(name).held_down.insert(fault);
+            ending.extend(self.cluster.children.remove(name));
         }
         // Kill all of them before waiting for any.
         for child in &ending {
             child.signal(libc::SIGKILL);
         }
         for name in names {
-            self.service(name).stalls.clear();
+            self.faults_of(name).stalls.clear();
         }
         drop(ending);
     }
@@ -222,7 +206,7 @@ impl Fleet {
     /// kill -9, and deletes the data. The service starts again when the fault is lifted.
     pub fn wipe(&mut self, fault: usize, name: &str) {
         self.kill(fault, &[name.to_owned()]);
-        let data = self.data_dir(name);
+        let data = self.data_of(name);
         if let Err(error) = std::fs::remove_dir_all(&data) {
             panic!("cannot remove {}: {error}", data.display());
         }
@@ -251,7 +235,10 @@ impl Fleet {
         };
         let controllers = self.rest().each(ASK_DEADLINE).into_iter();
         let doubts: Vec<String> = controllers.filter_map(|it| says_so(it).err()).collect();
-        holds(doubts.len() * 2 < self.rest.len(), doubts.join("; "))
+        holds(
+            doubts.len() * 2 < self.rest_addresses().len(),
+            doubts.join("; "),
+        )
     }
 
     /// Checks that every partition has a leader and all its replicas in sync, and that none moves.
@@ -262,7 +249,7 @@ impl Fleet {
     /// Number of segment file copies that were installed, from the brokers' logs.
     pub fn copies(&self) -> usize {
         const MESSAGE: &str = "replica installed a copy of";
-        let names = self.services.keys();
+        let names = self.faults.keys();
         names
             .map(|name| self.log(name).matches(MESSAGE).count())
             .sum()
@@ -270,36 +257,31 @@ impl Fleet {
 
     /// SIGTERM. The service stays down until the fault is lifted.
     pub fn terminate(&mut self, fault: usize, name: &str) {
-        let service = self.service(name);
-        service.held_down.insert(fault);
-        signal(service, libc::SIGTERM);
+        self.faults_of(name).held_down.insert(fault);
+        self.service(name).process.signal(libc::SIGTERM);
     }
 
     /// SIGSTOP, until the fault is lifted.
     pub fn pause(&mut self, fault: usize, name: &str) {
-        let service = self.service(name);
-        service.paused.insert(fault);
-        signal(service, libc::SIGSTOP);
+        self.faults_of(name).paused.insert(fault);
+        self.service(name).process.signal(libc::SIGSTOP);
     }
 
     /// Holds the next sync of a broker's WAL until the fault is lifted.
     pub fn stall(&mut self, fault: usize, name: &str) -> Result<(), String> {
-        let service = self.service(name);
-        let Some(child) = &service.child else {
-            return Err("it is down".to_owned());
-        };
+        let child = self.cluster.children.get(name).ok_or("it is down")?;
         let stall = Stall::begin(child.0.id(), LOG_THREAD)?;
-        service.stalls.insert(fault, stall);
+        self.faults_of(name).stalls.insert(fault, stall);
         Ok(())
     }
 
     /// Ends a fault. `settle` then starts the services that it kept down.
     pub fn lift(&mut self, fault: usize) {
-        for service in self.services.values_mut() {
-            service.held_down.remove(&fault);
-            service.stalls.remove(&fault);
-            if service.paused.remove(&fault) && service.paused.is_empty() {
-                signal(service, libc::SIGCONT);
+        for (name, faults) in &mut self.faults {
+            faults.held_down.remove(&fault);
+            faults.stalls.remove(&fault);
+            if faults.paused.remove(&fault) && faults.paused.is_empty() {
+                self.cluster.service(name).process.signal(libc::SIGCONT);
             }
         }
         self.network.lift(fault);
@@ -309,20 +291,16 @@ impl Fleet {
     /// is left to a later call.
     pub fn settle(&mut self) {
         self.look_for_crashes();
-        let due: Vec<String> = self
-            .services
-            .iter()
-            .filter(|(_, service)| service.held_down.is_empty() && service.child.is_none())
-            .map(|(name, _)| name.clone())
-            .collect();
-        for name in due {
-            self.start_service(&name);
+        for name in self.names("") {
+            if self.faults[&name].held_down.is_empty() && !self.is_up(&name) {
+                self.start_service(&name);
+            }
         }
     }
 
     /// Waits for the exit of a process that was sent SIGTERM.
     pub fn wait_for_end(&mut self, name: &str) {
-        let Some(mut child) = self.service(name).child.take() else {
+        let Some(mut child) = self.cluster.children.remove(name) else {
             return;
         };
         match child.wait_at_most(STOP_DEADLINE) {
@@ -340,7 +318,7 @@ impl Fleet {
     pub fn crashes(&mut self) -> Vec<String> {
         self.look_for_crashes();
         let mut crashes = std::mem::take(&mut self.crashes);
-        for name in self.services.keys() {
+        for name in self.faults.keys() {
             let log = self.log(name);
             crashes.extend(
                 log.lines()
@@ -360,53 +338,43 @@ impl Fleet {
         })
     }
 
-    fn service(&mut self, name: &str) -> &mut Service {
-        self.services.get_mut(name).expect("a name of this fleet")
+    fn faults_of(&mut self, name: &str) -> &mut ServiceFaults {
+        self.faults.get_mut(name).expect("a name of this fleet")
     }
 
     fn look_for_crashes(&mut self) {
-        for (name, service) in &mut self.services {
-            let Some(child) = &mut service.child else {
+        for name in self.names("") {
+            let Some(status) = self.reap(&name) else {
                 continue;
             };
-            if let Ok(Some(status)) = child.0.try_wait() {
-                service.child = None;
-                if service.held_down.is_empty() {
-                    self.crashes
-                        .push(format!("{name} exited unexpectedly with {status}"));
-                } else if !status.success() {
-                    self.crashes
-                        .push(format!("{name} ended with {status} after SIGTERM"));
-                }
+            if self.faults[&name].held_down.is_empty() {
+                self.crashes
+                    .push(format!("{name} exited unexpectedly with {status}"));
+            } else if !status.success() {
+                self.crashes
+                    .push(format!("{name} ended with {status} after SIGTERM"));
             }
         }
     }
 
-    /// Starts a service that is down. If a fault keeps it down, `settle` does not start it again.
-    pub fn start_service(&mut self, name: &str) {
-        let child = self.spawn(name, name, &[]);
-        self.service(name).child = Some(child);
+    /// The status of a service that has just exited.
+    fn reap(&mut self, name: &str) -> Option<ExitStatus> {
+        let status = self.cluster.children.get_mut(name)?.0.try_wait().ok()??;
+        self.cluster.children.remove(name);
+        Some(status)
     }
 
-    /// Starts a process with the configuration of a service and these further variables. The relays and its log file
-    /// call it `alias`.
-    fn spawn(&self, name: &str, alias: &str, variables: &[(&str, String)]) -> OwnChild {
-        let service = &self.services[name];
-        let mut command = Command::new(&service.binary);
-        command
-            .args(service.subcommand)
-            .arg("--config")
-            .arg(&service.config)
-            .envs([SMALL_RESERVE])
-            .envs(self.environment.iter().cloned())
-            .envs(service.environment.iter().cloned())
-            .envs(variables.iter().cloned());
-        let log = service.log.with_file_name(format!("{alias}.log"));
-        let child = spawn(&mut command, &log);
+    /// Starts a service that is down. If a fault keeps it down, `settle` does not start it again.
+    pub fn start_service(&mut self, name: &str) {
+        self.cluster.start_service(name);
+        self.name_in_network(&self.cluster.children[name], name);
+    }
+
+    /// From now on, the rules of the network for `name` apply to the connections that this process opens.
+    fn name_in_network(&self, child: &OwnChild, name: &str) {
         let mut owners = self.network.owners().lock();
-        owners.retain(|_, owner| owner != alias);
-        owners.insert(child.0.id(), alias.to_owned());
-        child
+        owners.retain(|_, owner| owner != name);
+        owners.insert(child.0.id(), name.to_owned());
     }
 }
 
@@ -427,10 +395,4 @@ fn epoch_of(rest: &Rest, broker: &str) -> Result<u64, String> {
     let told = rest.get(&format!("/v1/brokers/{id}"))?;
     let epoch = told["broker_epoch"].as_u64();
     epoch.ok_or_else(|| format!("no epoch: {told}"))
-}
-
-fn signal(service: &Service, signal: i32) {
-    if let Some(child) = &service.child {
-        child.signal(signal);
-    }
 }

@@ -231,7 +231,7 @@ fn start_fleet(folder: &Path, options: &Options) -> Fleet {
 }
 
 fn begin_history(fleet: &Fleet) -> AgedLogs {
-    let (bootstrap, login) = (fleet.bootstrap(), fleet.login());
+    let (bootstrap, login) = (fleet.bootstrap(), fleet.client_login());
     let kcat = |topic: &str| Kcat::at(&bootstrap, topic, WHOLE_DEADLINE).as_user(&login);
     AgedLogs::begin_at(&fleet.rest(), fleet.folder(), kcat)
 }

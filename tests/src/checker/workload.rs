@@ -110,7 +110,7 @@ impl Workload {
         let copier = words(&copier(fleet));
         let mut command = franz_go("checker", &fleet.bootstrap(), &[]);
         command
-            .envs(fleet.login().iter().flat_map(Login::environment))
+            .envs(fleet.client_login().iter().flat_map(Login::environment))
             .args([
                 "-topic",
                 &topics.join(","),
@@ -221,7 +221,7 @@ impl Workload {
 
 fn copier(fleet: &Fleet) -> Command {
     let class = "org.apache.kafka.tools.TransactionalMessageCopier";
-    let Some(login) = fleet.login() else {
+    let Some(login) = fleet.client_login() else {
         return kafka_tool(class, &[]);
     };
     let file = fleet.folder().join("client.properties");

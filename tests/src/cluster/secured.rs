@@ -1,6 +1,7 @@
 //! Users, ACLs, certificates and audit logs of a cluster that `chronik dev --secure` has started.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -67,10 +68,14 @@ impl Cluster {
 
     /// Waits until all running controllers and gateways have every change that was made so far.
     pub fn wait_until_spread(&self) {
+        self.wait_until_spread_within(AGREE_DEADLINE);
+    }
+
+    pub fn wait_until_spread_within(&self, deadline: Duration) {
         wait_until_spread(
             &self.http_of_running("controller"),
             &self.http_of_running("gateway"),
-            AGREE_DEADLINE,
+            deadline,
         );
     }
 

@@ -83,7 +83,7 @@ impl Episode<'_> {
             site.fleet.wait_for_end(name);
         }
         site.kill(&names);
-        let hit = damage_database(&site.fleet.data_dir(name), &mut self.random);
+        let hit = damage_database(&site.fleet.data_of(name), &mut self.random);
         (self.say)(&format!(
             "  {}",
             hit.map_err(|error| format!("cannot damage {name}: {error}"))?
@@ -123,7 +123,7 @@ impl Episode<'_> {
         site.kill(&names);
         for name in names {
             let folder = site.set_aside(&name)?;
-            let restored = site.fleet.restore_controller(&name, &backup);
+            let restored = site.fleet.restore_folder(&name, &backup);
             holds(restored.success, restored.stderr)?;
             lost.push((name, folder));
         }

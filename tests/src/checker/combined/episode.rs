@@ -196,7 +196,7 @@ impl<'a> Episode<'a> {
         )?;
         self.source()
             .fleet
-            .wait_until_spread(self.source().patience);
+            .wait_until_spread_within(self.source().patience);
         self.sent_records.topics.push(Topic {
             name: name.to_owned(),
             partitions,

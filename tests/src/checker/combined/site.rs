@@ -85,7 +85,11 @@ impl Site {
     pub fn login(&self, user: &str) -> Login {
         Login::new(
             user,
-            &self.fleet.login().expect("the cluster is secured").ca_file,
+            &self
+                .fleet
+                .client_login()
+                .expect("the cluster is secured")
+                .ca_file,
         )
     }
 
@@ -160,7 +164,7 @@ impl Site {
     }
 
     fn until_brokers_have_image(&self) -> Result<(), String> {
-        self.fleet.wait_until_spread(self.patience);
+        self.fleet.wait_until_spread_within(self.patience);
         let wanted = self.get("/v1/cluster")?["revision"].as_f64();
         self.fleet.names("broker").iter().try_for_each(|broker| {
             self.insist(|| {
@@ -276,7 +280,7 @@ impl Site {
                 text
             })
         })?;
-        self.fleet.wait_until_spread(self.patience);
+        self.fleet.wait_until_spread_within(self.patience);
         Ok(())
     }
 

@@ -6,10 +6,9 @@ use std::process::Command;
 use super::{Fleet, Layout, READY_DEADLINE, Shape};
 use crate::operator::Operator;
 use crate::process::OwnChild;
-use crate::rest::Rest;
 use crate::s3;
-use crate::service::{check_ready, read_log, restore_controller};
-use crate::tools::{Finished, run_ok};
+use crate::service::{check_ready, spawn};
+use crate::tools::run_ok;
 use crate::wait::{holds, quietly_within};
 
 const BIRTH_FILE: &str = "folder-birth";
@@ -19,32 +18,32 @@ impl Fleet {
     pub fn start_another(&self, folder: &Path, shape: &Shape, shares_bucket: bool) -> Self {
         let s3 = self.s3.as_ref().filter(|_| shares_bucket);
         let environment = s3.map(|s3| s3::environment(s3.address()));
-        Self::launch(
+        Self::start_services(
             Layout::of(folder, shape, self.secrets.clone()),
-            environment.unwrap_or_default(),
+            &environment.unwrap_or_default(),
             None,
         )
     }
 
-    pub fn data_dir(&self, name: &str) -> PathBuf {
-        self.folder.join("data").join(name)
+    pub fn data_of(&self, name: &str) -> PathBuf {
+        self.data_dir().join(name)
     }
 
     /// Moves the data folder of a service away, so that it starts empty.
     pub fn set_aside(&self, name: &str, to: &Path) -> Result<(), String> {
-        rename(&self.data_dir(name), to)
+        rename(&self.data_of(name), to)
     }
 
     /// Gives a folder to a service that has none.
     pub fn put_back(&self, name: &str, from: &Path) -> Result<(), String> {
-        rename(from, &self.data_dir(name))
+        rename(from, &self.data_of(name))
     }
 
     /// Copies the data folder of a service that is down, as a snapshot of its volume does.
     pub fn copy_folder(&self, name: &str, to: &Path) {
         let mut copy = Command::new("cp");
         run_ok(
-            copy.arg("-a").arg(self.data_dir(name)).arg(to),
+            copy.arg("-a").arg(self.data_of(name)).arg(to),
             "",
             READY_DEADLINE,
         );
@@ -53,7 +52,7 @@ impl Fleet {
     /// Sets the volume of a service that is down back to a copy, which is used up. As after a snapshot of the whole
     /// disk, the folder and the file by which a broker recognizes copies keep their identity.
     pub fn roll_back(&self, name: &str, copy: &Path) -> std::io::Result<()> {
-        let folder = self.data_dir(name);
+        let folder = self.data_of(name);
         for entry in std::fs::read_dir(&folder)? {
             let path = entry?.path();
             if path.is_dir() {
@@ -73,32 +72,31 @@ impl Fleet {
 
     /// Starts a second process of a broker on this folder, and returns it with its own address. It may exit.
     pub fn start_clone(&mut self, broker: &str, folder: &Path) -> (OwnChild, String) {
-        let address = self.ports.pick();
+        let address = self.cluster.ports.pick();
         let variables = [
             ("CHRONIK_BROKER_DATA_DIR", folder.display().to_string()),
             ("CHRONIK_BROKER_RPC_LISTEN", address.clone()),
             ("CHRONIK_BROKER_RPC_ADVERTISED", address.clone()),
-            ("CHRONIK_BROKER_HTTP_LISTEN", self.ports.pick()),
+            ("CHRONIK_BROKER_HTTP_LISTEN", self.cluster.ports.pick()),
         ];
-        (
-            self.spawn(broker, &format!("clone-of-{broker}"), &variables),
-            address,
-        )
-    }
-
-    /// The log of a service so far, of all its starts.
-    pub fn log(&self, name: &str) -> String {
-        read_log(&self.services[name].log)
+        let name = format!("clone-of-{broker}");
+        let log = self
+            .service(broker)
+            .log
+            .with_file_name(format!("{name}.log"));
+        let child = spawn(self.command(broker).envs(variables), &log);
+        self.name_in_network(&child, &name);
+        (child, address)
     }
 
     pub fn operator(&self) -> Operator {
         // Longer than `mirror wait` takes to give up and say why.
-        Operator::at(&self.rest, READY_DEADLINE * 3).as_user(self.admin())
+        Operator::with_deadline(self, READY_DEADLINE * 3)
     }
 
     /// The address of a service's metrics, which for a controller is also that of REST.
     pub fn http_address(&self, name: &str) -> String {
-        self.services[name].http.clone()
+        self.service(name).http.clone()
     }
 
     /// The page of a service's metrics.
@@ -107,24 +105,14 @@ impl Fleet {
         page.map_err(|why| format!("{name}: {why}"))
     }
 
-    /// The value of one metric of a service.
-    pub fn metric(&self, name: &str, metric: &str) -> Result<f64, String> {
-        let value = self.http(name).metric(metric);
-        value.map_err(|why| format!("{name}: {why}"))
-    }
-
-    fn http(&self, name: &str) -> Rest {
-        Rest::new(vec![self.http_address(name)]).as_user(self.admin())
-    }
-
     /// Sets the program for all later starts of a service.
     pub fn install(&mut self, name: &str, binary: &Path) {
-        binary.clone_into(&mut self.service(name).binary);
+        binary.clone_into(&mut self.cluster.service_mut(name).binary);
     }
 
     /// Sets an environment variable for all later starts of a service.
     pub fn set_path(&mut self, name: &str, variable: &str, path: &Path) {
-        let environment = &mut self.service(name).environment;
+        let environment = &mut self.cluster.service_mut(name).environment;
         environment.push((variable.to_owned(), path.display().to_string()));
     }
 
@@ -135,7 +123,7 @@ impl Fleet {
         self.start_service(name);
         let http = self.quick_http(name);
         quietly_within(READY_DEADLINE, || {
-            if self.reap(name) {
+            if self.reap(name).is_some() {
                 return Ok(Some(self.log(name).split_off(logged)));
             }
             let ready = check_ready(&http).map(|()| None);
@@ -148,22 +136,9 @@ impl Fleet {
         let logged = self.log(name).len();
         self.start_service(name);
         quietly_within(READY_DEADLINE, || {
-            holds(self.reap(name), format!("{name} has not exited"))
+            holds(self.reap(name).is_some(), format!("{name} has not exited"))
         })?;
         Ok(self.log(name).split_off(logged))
-    }
-
-    /// Whether the service has exited, which then does not count as a crash.
-    fn reap(&mut self, name: &str) -> bool {
-        let child = &mut self.service(name).child;
-        let exited = child.take_if(|child| matches!(child.0.try_wait(), Ok(Some(_))));
-        exited.is_some()
-    }
-
-    /// Makes the data folder of a controller from a backup.
-    pub fn restore_controller(&self, name: &str, backup: &Path) -> Finished {
-        let service = &self.services[name];
-        restore_controller(&service.binary, &service.config, backup)
     }
 }
 

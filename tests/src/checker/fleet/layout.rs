@@ -1,14 +1,12 @@
 //! The addresses, relays and configuration files of a fleet's services.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::secured::Secrets;
-use super::{Service, Shape, front};
+use super::{Shape, front};
 use crate::checker::network::Network;
-use crate::cluster::LEAST_BUDGETS_MIB;
-use crate::ports::Ports;
+use crate::cluster::{Cluster, LEAST_BUDGETS_MIB, Service};
 
 /// The lowest allowed value, so that new replicas copy the files of even small logs.
 const RAFT_KEEP_BYTES: u64 = 1 << 20;
@@ -31,12 +29,8 @@ const BUCKET: &str = "[bucket]\nrequest-timeout-ms = 3000\norphan-age-ms = 2000\
 /// Builds the configuration files of all services.
 pub(super) struct Layout {
     shape: Shape,
-    pub folder: PathBuf,
-    pub ports: Ports,
+    pub cluster: Cluster,
     pub network: Network,
-    pub services: BTreeMap<String, Service>,
-    pub kafka: Vec<String>,
-    pub rest: Vec<String>,
     pub secrets: Option<Secrets>,
 }
 
@@ -47,12 +41,8 @@ impl Layout {
         }
         let mut layout = Self {
             shape: shape.clone(),
-            folder: folder.to_owned(),
-            ports: Ports::default(),
+            cluster: Cluster::empty(folder),
             network: Network::new(),
-            services: BTreeMap::new(),
-            kafka: Vec::new(),
-            rest: Vec::new(),
             secrets,
         };
         layout.write();
@@ -63,8 +53,8 @@ impl Layout {
         let mut controllers = Vec::new();
         for id in 1..=self.shape.controllers {
             let (rpc, advertised) = self.relayed(&format!("controller-{id}"));
-            let rest = self.ports.pick();
-            self.rest.push(rest.clone());
+            let rest = self.cluster.ports.pick();
+            self.cluster.rest_addresses.push(rest.clone());
             controllers.push((id, rpc, advertised, rest));
         }
         let group: Vec<String> = controllers
@@ -90,7 +80,7 @@ impl Layout {
         }
         for id in 1..=self.shape.brokers {
             let (rpc, advertised) = self.relayed(&format!("broker-{id}"));
-            let (http, shards) = (self.ports.pick(), 1 + id % 3);
+            let (http, shards) = (self.cluster.ports.pick(), 1 + id % 3);
             let config = format!(
                 "broker-id = {id}\nrpc-listen = \"{rpc}\"\nrpc-advertised = \"{advertised}\"\n\
                  http-listen = \"{http}\"\nworker-threads = {shards}\n{known}\
@@ -106,11 +96,11 @@ impl Layout {
     fn add_gateways(&mut self, known: &str) {
         let count = u16::try_from(self.shape.brokers).expect("a few brokers");
         let bases: Vec<u16> = (0..self.shape.gateways)
-            .map(|_| self.ports.pick_block(count + 1))
+            .map(|_| self.cluster.ports.pick_block(count + 1))
             .collect();
         let is_balanced =
             bases.len() > 1 && self.shape.has_broker_addresses && !self.shape.has_sites;
-        let shared = is_balanced.then(|| self.ports.pick_block(count + 1));
+        let shared = is_balanced.then(|| self.cluster.ports.pick_block(count + 1));
         if let Some(shared) = shared {
             for broker in 1..=count {
                 let targets = bases.iter().map(|base| base + broker).collect();
@@ -123,10 +113,10 @@ impl Layout {
         };
         let name = self.secrets.as_ref().map_or("", |_| "clients://");
         for (at, base) in bases.into_iter().enumerate() {
-            let (id, outside, http) = (at + 1, shared.unwrap_or(base), self.ports.pick());
+            let (id, outside, http) = (at + 1, shared.unwrap_or(base), self.cluster.ports.pick());
             let (listeners, advertised) = (addresses(name, base), addresses(name, outside));
             let rest = match self.shape.has_gateway_rest {
-                true => format!("rest-listen = \"{}\"\n", self.ports.pick()),
+                true => format!("rest-listen = \"{}\"\n", self.cluster.ports.pick()),
                 false => String::new(),
             };
             let form = match self.shape.has_broker_addresses {
@@ -139,7 +129,7 @@ impl Layout {
                  http-listen = \"{http}\"\nworker-threads = {id}\n{known}[offsets-topic]\npartitions = 3\n"
             );
             if at == 0 || !is_balanced {
-                self.kafka.extend(addresses("", outside));
+                self.cluster.kafka.extend(addresses("", outside));
             }
             self.add("gateway", id, &http, &config);
         }
@@ -147,24 +137,24 @@ impl Layout {
 
     /// Reserves an address for a service and one for the relay in front of it.
     fn relayed(&mut self, name: &str) -> (String, String) {
-        let listen = self.ports.pick();
+        let listen = self.cluster.ports.pick();
         let advertised = self.relay_to(name, &listen);
         (listen, advertised)
     }
 
     /// Returns the relay's address.
     pub fn relay_to(&mut self, name: &str, listen: &str) -> String {
-        let advertised = self.ports.pick();
+        let advertised = self.cluster.ports.pick();
         let relay = TcpListener::bind(&advertised).expect("a port that is kept free");
         let target = listen.parse().expect("an address of our own making");
         self.network.relay(name, relay, target);
         advertised
     }
 
-    fn add(&mut self, role: &'static str, id: usize, http: &str, config: &str) {
+    fn add(&mut self, role: &str, id: usize, http: &str, config: &str) {
         let name = format!("{role}-{id}");
-        let file = self.folder.join("config").join(format!("{name}.toml"));
-        let data = self.folder.join("data").join(&name);
+        let file = self.cluster.file(&format!("config/{name}.toml"));
+        let data = self.cluster.data_dir().join(&name);
         let site = match role {
             "broker" | "gateway" if self.shape.has_sites => format!("rack = \"site-{id}\"\n"),
             _ => String::new(),
@@ -181,22 +171,24 @@ impl Layout {
         std::fs::write(&file, config).expect("the folder is writable");
         let is_broker = role == "broker";
         let binary = self.shape.broker_binary.clone().filter(|_| is_broker);
+        // A program that replaces the brokers' is only a broker.
+        let mut arguments = Vec::from_iter(binary.is_none().then(|| role.to_owned()));
+        arguments.extend(["--config".to_owned(), file.display().to_string()]);
         let service = Service {
-            subcommand: binary.is_none().then_some(role),
+            name: name.clone(),
+            id: id.to_string(),
+            arguments,
             binary: binary.unwrap_or_else(|| self.shape.binary.clone()),
             config: file,
-            log: self.folder.join("logs").join(format!("{name}.log")),
+            log: self.cluster.file(&format!("logs/{name}.log")),
             http: http.to_owned(),
             environment: match role {
                 "broker" => self.shape.broker_environment.clone(),
                 "controller" => self.shape.controller_environment.clone(),
                 _ => Vec::new(),
             },
-            child: None,
-            held_down: BTreeSet::new(),
-            paused: BTreeSet::new(),
-            stalls: BTreeMap::new(),
+            ..Service::default()
         };
-        self.services.insert(name, service);
+        self.cluster.services.insert(name, service);
     }
 }

@@ -1,13 +1,10 @@
 //! Security for a fleet: TLS on every port, logins, and ACLs that allow the workloads no more than they need.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use super::{Fleet, READY_DEADLINE};
-use crate::agreement::wait_until_spread;
 use crate::certificates::Authority;
 use crate::login::Login;
-use crate::rest::Rest;
 use crate::wait::wait_for;
 
 /// The user of the workloads. The names of their topics, groups and transactions begin with it.
@@ -25,7 +22,7 @@ pub const MIRROR_CREDENTIALS: &str = "peer";
 #[derive(Clone)]
 pub(super) struct Secrets {
     authority: Authority,
-    admin: Login,
+    pub(super) admin: Login,
     password_file: PathBuf,
 }
 
@@ -68,18 +65,14 @@ impl Secrets {
 }
 
 impl Fleet {
-    pub(super) fn admin(&self) -> Option<&Login> {
-        self.secrets.as_ref().map(|secrets| &secrets.admin)
-    }
-
     /// The user of Kafka clients. `None` in an open cluster.
-    pub fn login(&self) -> Option<Login> {
-        Some(Login::new(USER, &self.admin()?.ca_file))
+    pub fn client_login(&self) -> Option<Login> {
+        Some(Login::new(USER, &self.login()?.ca_file))
     }
 
     /// Creates the clients' user and its ACLs, if the cluster is secured.
     pub(super) fn admit_clients(&self) {
-        let Some(login) = self.login() else {
+        let Some(login) = self.client_login() else {
             return;
         };
         for rest in self.rest().each(READY_DEADLINE) {
@@ -98,14 +91,6 @@ impl Fleet {
         operator.chronik(&format!(
             "acl add --user {USER} --operation read --operation write --topic history- --prefix"
         ));
-        self.wait_until_spread(READY_DEADLINE);
-    }
-
-    /// Waits until all controllers and gateways have the newest image.
-    pub fn wait_until_spread(&self, deadline: Duration) {
-        let gateways = self.names("gateway");
-        let gateways = gateways.iter().map(|name| self.http_address(name));
-        let gateways = Rest::new(gateways.collect()).as_user(self.admin());
-        wait_until_spread(&self.rest(), &gateways, deadline);
+        self.wait_until_spread_within(READY_DEADLINE);
     }
 }

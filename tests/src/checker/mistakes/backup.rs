@@ -29,7 +29,7 @@ impl Incident<'_> {
         self.while_down(&controllers, |this| {
             controllers.iter().try_for_each(|controller| {
                 this.set_aside(controller, "lost")?;
-                let restored = this.fleet.restore_controller(controller, &backup);
+                let restored = this.fleet.restore_folder(controller, &backup);
                 holds(restored.success, restored.stderr)
             })
         })?;

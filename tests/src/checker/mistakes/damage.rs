@@ -34,7 +34,7 @@ impl Incident<'_> {
             self.fleet.wait_for_end(&broker);
         }
         self.while_down(std::slice::from_ref(&broker), |this| {
-            let storage = this.fleet.data_dir(&broker).join("storage");
+            let storage = this.fleet.data_of(&broker).join("storage");
             let hit = damage_a_file(&storage, harm, &mut this.random);
             this.note(&hit.map_err(|error| format!("cannot damage {broker}: {error}"))?);
             let Some(log) = this.fleet.refusal_to_start(&broker)? else {

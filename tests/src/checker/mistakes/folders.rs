@@ -53,7 +53,7 @@ impl Incident<'_> {
         let between = self.aside("swapped");
         let swap = |fleet: &Fleet| {
             fleet.set_aside(&brokers[0], &between)?;
-            fleet.put_back(&brokers[0], &fleet.data_dir(&brokers[1]))?;
+            fleet.put_back(&brokers[0], &fleet.data_of(&brokers[1]))?;
             fleet.put_back(&brokers[1], &between)
         };
         self.while_down(&brokers, |this| {

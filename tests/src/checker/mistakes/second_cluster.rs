@@ -17,7 +17,8 @@ impl Incident<'_> {
         let (topic, partitions) = TOPICS[0];
         let body = json!({"name": topic, "partition_count": partitions, "replication_factor": 3});
         second.rest().create_topic_in_the_end(&body, WHOLE_DEADLINE);
-        let kcat = Kcat::at(&second.bootstrap(), topic, WHOLE_DEADLINE).as_user(&second.login());
+        let kcat =
+            Kcat::at(&second.bootstrap(), topic, WHOLE_DEADLINE).as_user(&second.client_login());
 
         let names =
             ["broker", "controller"].map(|role| format!("{role}-{}", 1 + self.random.below(3)));

@@ -73,13 +73,13 @@ impl Upgrade {
                     "{name}: {log:?}"
                 );
             } else {
-                let before = files(&self.fleet.data_dir(&name));
+                let before = files(&self.fleet.data_of(&name));
                 let refusal = self.fleet.refusal_to_start(&name);
                 assert!(
                     matches!(&refusal, Ok(Some(log)) if log.contains(&reason)),
                     "{name}: {refusal:?}"
                 );
-                let after = files(&self.fleet.data_dir(&name));
+                let after = files(&self.fleet.data_of(&name));
                 let paths = before.keys().chain(after.keys());
                 let changed =
                     BTreeSet::from_iter(paths.filter(|path| before.get(*path) != after.get(*path)));

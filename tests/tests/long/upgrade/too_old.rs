@@ -56,7 +56,7 @@ fn old_member_is_refused(fleet: &mut Fleet, old: &Path, name: &str) {
     // The old program exits by itself when it sees the cluster's level, which may be before it registers.
     wait_quietly_for(&format!("the refusal of {name}"), DEADLINE, || {
         // It would not get past a folder that has the level.
-        let folder = fleet.data_dir(name);
+        let folder = fleet.data_of(name);
         if folder.exists() {
             std::fs::remove_dir_all(folder).expect("no process uses the folder");
         }
