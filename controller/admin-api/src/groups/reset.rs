@@ -1,7 +1,8 @@
 //! The route that resets a group's offsets.
 //!
 //! Invariant: nothing is written until every partition has its new offset. Only the write is repeated after that, so a
-//! shift is never applied twice.
+//! shift is never applied twice. To set some offsets and remove others takes two writes, and an error of the second
+//! says that the first is done.
 
 use std::collections::BTreeMap;
 
@@ -78,9 +79,8 @@ pub async fn reset_group(
     check_unchanged_since_preview(body.offsets.as_deref().unwrap_or_default(), &plan)?;
     if !body.dry_run {
         ensure_offsets_topic(&api.controller).await?;
-        for alteration in to_alterations(&plan, is_share_group) {
-            coordinator::alter_group(&api.controller, &id, alteration).await?;
-        }
+        let write = |alteration| coordinator::alter_group(&api.controller, &id, alteration);
+        write_in_turn(to_alterations(&plan, is_share_group), write).await?;
     }
     let with_id = |(topic_id, partition): (TopicId, dto::ResetPartition)| dto::ResetPartition {
         topic_id: Some(topic_id.0),
@@ -134,6 +134,25 @@ async fn plan_reset(
     planned.collect()
 }
 
+async fn write_in_turn<F: Future<Output = Result<(), ApiError>>>(
+    alterations: Vec<GroupAlteration>,
+    write: impl Fn(GroupAlteration) -> F,
+) -> Result<(), ApiError> {
+    for (index, alteration) in alterations.into_iter().enumerate() {
+        write(alteration).await.map_err(|mut error| {
+            if index > 0 {
+                let cause = &error.0.detail;
+                error.0.detail = format!(
+                    "the new offsets are stored, but the removal of the others failed: {cause}"
+                );
+            }
+            error
+        })?;
+    }
+    Ok(())
+}
+
+/// At most two. The second removes offsets.
 fn to_alterations(plan: &ResetPlan, is_share_group: bool) -> Vec<GroupAlteration> {
     if is_share_group {
         // For the coordinator too, -1 means that the group has not read the partition.
@@ -170,4 +189,36 @@ fn to_alterations(plan: &ResetPlan, is_share_group: bool) -> Vec<GroupAlteration
         alterations.push(GroupAlteration::DeleteOffsets(deleted));
     }
     alterations
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn an_error_says_whether_the_new_offsets_are_stored() {
+        let error_of = |refuses_both: bool| {
+            let alterations = vec![
+                GroupAlteration::SetOffsets(Vec::new()),
+                GroupAlteration::DeleteOffsets(Vec::new()),
+            ];
+            let write = |alteration: GroupAlteration| {
+                ready(match alteration {
+                    GroupAlteration::SetOffsets(_) if !refuses_both => Ok(()),
+                    _ => Err(conflict_error("it has members")),
+                })
+            };
+            let outcome = write_in_turn(alterations, write).now_or_never().unwrap();
+            outcome.unwrap_err().0.detail
+        };
+        assert_eq!(error_of(true), "it has members");
+        assert_eq!(
+            error_of(false),
+            "the new offsets are stored, but the removal of the others failed: it has members"
+        );
+    }
 }
