@@ -37,6 +37,7 @@ mod formats_test;
 use chronik_controller_core::admin::tier_configs::NO_BUCKET;
 use chronik_controller_metadata::admin_refusal::AdminRefusal;
 use chronik_proto::v1::{self, AdminError};
+use chronik_rest::preview::check_fingerprint;
 use chronik_tier::Bucket;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::TopicId;
@@ -60,11 +61,26 @@ fn is_topic_being_deleted(image: &ClusterImage, topic_id: TopicId) -> bool {
     image.facts.deleted_topics.contains_key(&topic_id)
 }
 
+/// The leader calls this with the plan that it is about to carry out, so no other plan can come in between.
+fn check_same_as_preview(
+    what: &str,
+    previewed: Option<&str>,
+    present: Option<&str>,
+) -> Result<(), AdminRefusal> {
+    check_fingerprint(what, previewed, present)
+        .map_err(|refusal| AdminRefusal::new(AdminError::Changed, refusal.0.detail))
+}
+
 /// Whether the planned changes are to be made.
 fn should_apply_changes(
     request: &v1::RepairBucketRequest,
     planned: &v1::BucketRepair,
 ) -> Result<bool, AdminRefusal> {
+    check_same_as_preview(
+        "what would be changed or lost",
+        request.fingerprint.as_deref(),
+        planned.fingerprint.as_deref(),
+    )?;
     match planned.losses.first() {
         Some(loss) if !request.dry_run && !request.force => Err(invalid_request(format!(
             "nothing was changed, as a loss needs --force: {loss}"

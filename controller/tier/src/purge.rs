@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use chronik_controller_metadata::admin_refusal::AdminRefusal;
 use chronik_controller_metadata::command::Command;
 use chronik_proto::v1::{self, AdminError};
+use chronik_rest::preview::fingerprint;
 use chronik_tier::layout::topic_prefix;
 use chronik_tier::manifest::OwnerCluster;
 use chronik_tier::{Bucket, TierError, inventory};
@@ -207,7 +208,7 @@ pub async fn purge_absent_topic(
         )));
     }
     let size_bytes: u64 = objects.iter().map(|one| one.size_bytes).sum();
-    let response = v1::BucketRepair {
+    let mut response = v1::BucketRepair {
         changes: vec![format!(
             "{name}: delete all its records, {size_bytes} bytes in {} objects",
             objects.len()
@@ -218,6 +219,7 @@ pub async fn purge_absent_topic(
             .collect(),
         ..Default::default()
     };
+    response.fingerprint = Some(fingerprint((&response.changes, &response.losses)));
     if should_apply_changes(request, &response)? {
         inventory::purge_if_owner_unchanged(bucket, topic_id, &stored).await?;
         let mut health = controller.bucket_health();

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use chronik_controller_metadata::admin_refusal::AdminRefusal;
 use chronik_controller_metadata::command::Command;
 use chronik_proto::v1;
+use chronik_rest::preview::fingerprint;
 use chronik_tier::Bucket;
 use chronik_tier::inventory::{self, TopicManifests};
 use chronik_tier::layout::PartitionLocation;
@@ -30,7 +31,7 @@ use crate::controller::TierController;
 use crate::end_offsets::{TopicEndOffsets, UNKNOWN_END, lagging_partitions};
 use crate::groups::SavedGroupOffsets;
 use crate::rewind;
-use crate::{defaults, heartbeat, invalid_request, require_bucket, source};
+use crate::{check_same_as_preview, defaults, heartbeat, invalid_request, require_bucket, source};
 
 /// More than a cluster gives out between two backups.
 const PRODUCER_ID_GAP: i64 = 1 << 32;
@@ -76,8 +77,14 @@ async fn restore(
     let response = v1::TopicsFromBucket {
         cluster_id: backup.cluster_id.clone(),
         backup_ms: backup.created_ms,
+        fingerprint: Some(fingerprint((backup.folder(), backup.created_ms))),
         ..Default::default()
     };
+    check_same_as_preview(
+        "the newest backup",
+        request.fingerprint.as_deref(),
+        response.fingerprint.as_deref(),
+    )?;
     let mut restore = RestorePlanner {
         controller,
         bucket,

@@ -11,13 +11,11 @@ use chronik_proto::v1::tier_admin_server::TierAdmin;
 use chronik_proto::{uuid_bytes, v1};
 use chronik_rest::AuthRequirement;
 use chronik_rest::error::{ApiError, ApiQuery, JsonBody};
-use chronik_rest::preview::{check_fingerprint, fingerprint};
 use chronik_rest_types::{
     BucketContents, BucketRepair, MountedTopic, NewBucketRepair, NewMount, NewRestore, Restored,
     TierCheck, TierPartition, TierQuery, TierStatus, TierTopic,
 };
 use chronik_security::user::UserRole;
-use chronik_tier::manifest::OwnerCluster;
 use chronik_tier::{Bucket, TierError};
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::topic_config::tier::{TopicTierConfig, is_backed_up};
@@ -28,7 +26,7 @@ use utoipa_axum::routes;
 use crate::controller::TierController;
 use crate::convert;
 use crate::service::TierAdminService;
-use crate::{backup, contents, source, status};
+use crate::{contents, status};
 
 /// The routes, by the role that they need. Other clusters' topics are for administrators, because a topic that is
 /// mounted under a new name escapes its ACLs.
@@ -153,7 +151,6 @@ async fn restore_cluster(
     State(controller): State<TierController>,
     JsonBody(restore): JsonBody<NewRestore>,
 ) -> Result<Json<Restored>, ApiError> {
-    check_same_backup(&controller, &restore).await?;
     let request = v1::RestoreClusterRequest {
         cluster_id: restore.cluster_id.unwrap_or_default(),
         replication_factor: restore.replication_factor.unwrap_or(-1),
@@ -161,6 +158,7 @@ async fn restore_cluster(
         force: restore.force,
         latest_offsets: restore.latest_offsets,
         dry_run: restore.dry_run,
+        fingerprint: restore.fingerprint,
     };
     let restored = await_adoption_result(
         &controller,
@@ -171,7 +169,7 @@ async fn restore_cluster(
     .await?;
     let offsets_ms = restored.offsets_ms();
     Ok(Json(Restored {
-        fingerprint: Some(backup_fingerprint(&restored.cluster_id, restored.backup_ms)),
+        fingerprint: restored.fingerprint,
         cluster_id: restored.cluster_id,
         backup_ms: restored.backup_ms,
         group_count: restored.group_count,
@@ -188,32 +186,6 @@ async fn restore_cluster(
             .map(convert::mounted_topic)
             .collect(),
     }))
-}
-
-async fn check_same_backup(
-    controller: &TierController,
-    restore: &NewRestore,
-) -> Result<(), ApiError> {
-    if restore.fingerprint.is_none() {
-        return Ok(());
-    }
-    let (backups, damaged) = backup::read_newest_per_cluster(require_bucket(controller)?)
-        .await
-        .map_err(to_api_error)?;
-    let own = OwnerCluster::from_image(&controller.image());
-    let requested = restore.cluster_id.as_deref().unwrap_or_default();
-    let chosen = source::choose_backup(&backups, damaged.first(), &own, requested)
-        .map_err(ApiError::invalid_request)?;
-    let present = backup_fingerprint(&chosen.cluster_id, chosen.created_ms);
-    check_fingerprint(
-        "the newest backup",
-        restore.fingerprint.as_deref(),
-        Some(present.as_str()),
-    )
-}
-
-fn backup_fingerprint(cluster_id: &str, created_ms: i64) -> String {
-    fingerprint((cluster_id, created_ms))
 }
 
 /// Takes topics back from another cluster that has taken them over, or from the history before a reset of the disks.
@@ -252,30 +224,13 @@ async fn change_bucket(
     action: Action,
     body: NewBucketRepair,
 ) -> Result<Json<BucketRepair>, ApiError> {
-    let request = |dry_run| v1::RepairBucketRequest {
+    let request = v1::RepairBucketRequest {
         action: action.into(),
-        topic: body.topic.clone().unwrap_or_default(),
-        dry_run,
+        topic: body.topic.unwrap_or_default(),
+        dry_run: body.dry_run,
         force: body.force,
+        fingerprint: body.fingerprint,
     };
-    if body.fingerprint.is_some() {
-        let plan = send_bucket_change(controller, request(true)).await?;
-        check_fingerprint(
-            "what would be lost",
-            body.fingerprint.as_deref(),
-            plan.fingerprint.as_deref(),
-        )?;
-    }
-    send_bucket_change(controller, request(body.dry_run))
-        .await
-        .map(Json)
-}
-
-async fn send_bucket_change(
-    controller: &TierController,
-    request: v1::RepairBucketRequest,
-) -> Result<BucketRepair, ApiError> {
-    let is_purge = request.action() == Action::Purge;
     let response = TierAdminService(controller.clone())
         .repair_bucket(Request::new(request))
         .await?
@@ -283,13 +238,11 @@ async fn send_bucket_change(
     if let Some(problem) = ApiError::from_admin_error(response.error(), response.error_message) {
         return Err(problem);
     }
-    // The changes of a purge name what it deletes. Those of the other actions name what stays, which retention moves.
-    let deletions = is_purge.then_some(&response.changes);
-    Ok(BucketRepair {
-        fingerprint: Some(fingerprint((deletions, &response.losses))),
+    Ok(Json(BucketRepair {
+        fingerprint: response.fingerprint,
         changes: response.changes,
         losses: response.losses,
-    })
+    }))
 }
 
 async fn await_adoption_result(

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use chronik_controller_metadata::admin_refusal::AdminRefusal;
 use chronik_proto::v1;
+use chronik_rest::preview::fingerprint;
 use chronik_tier::layout::PartitionLocation;
 use chronik_tier::manifest::{OwnerCluster, PartitionManifest};
 use chronik_tier::object::ListedObject;
@@ -100,6 +101,7 @@ pub async fn purge_stray_objects(
             format!("{name}: they may be the last copy of offset {offset} and later ones")
         }));
     }
+    response.fingerprint = Some(fingerprint((&response.changes, &response.losses)));
     if should_apply_changes(request, &response)? {
         for (strays, change) in all.into_iter().zip(&response.changes) {
             let present = ManifestSnapshot::read(bucket, strays.location).await?;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use chronik_controller_metadata::admin_refusal::AdminRefusal;
 use chronik_proto::v1::repair_bucket_request::Action;
 use chronik_proto::v1::{self, AdminError};
+use chronik_rest::preview::fingerprint;
 use chronik_tier::layout::PartitionLocation;
 use chronik_tier::manifest::{OwnerCluster, PartitionManifest};
 use chronik_tier::rebuild::ManifestSnapshot;
@@ -26,6 +27,8 @@ type PartitionLeaderStates = Vec<(PartitionLocation, Result<v1::TierPartition, A
 #[derive(Default)]
 struct ManifestPlan {
     writes: Vec<(ManifestSnapshot, PartitionManifest)>,
+    /// The changes without the offsets that stay, which retention and uploads move.
+    actions: Vec<(PartitionLocation, String)>,
     response: v1::BucketRepair,
 }
 
@@ -88,6 +91,7 @@ async fn plan_and_apply(
                 .await?
         }
     }
+    plan.response.fingerprint = Some(fingerprint((&plan.actions, &plan.response.losses)));
     if should_apply_changes(request, &plan.response)? {
         for ((snapshot, manifest), change) in plan.writes.into_iter().zip(&plan.response.changes) {
             snapshot.overwrite_if_unchanged(bucket, manifest).await?;
@@ -119,6 +123,7 @@ impl ManifestPlan {
         self.response
             .losses
             .extend(losses.iter().map(|loss| format!("{name}: {loss}")));
+        self.actions.push((location, what.to_owned()));
         self.writes.push((snapshot, manifest));
     }
 }
