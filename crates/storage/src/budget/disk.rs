@@ -34,6 +34,7 @@ struct BudgetedFile {
 struct BudgetedDirectWriter {
     writer: Box<dyn DirectWriter>,
     budget: Arc<DiskBudget>,
+    is_urgent: bool,
 }
 
 impl BudgetedDisk {
@@ -60,18 +61,16 @@ impl Disk for BudgetedDisk {
     }
 
     fn open_direct(&self, path: &Path, size_bytes: u64) -> Option<Box<dyn DirectWriter>> {
-        // Direct pieces would wait for each other, while those of the page cache overlap.
-        if self
-            .budget
-            .window
-            .piece_bytes()
-            .is_some_and(|piece| size_bytes > piece)
-        {
+        // Direct pieces wait for each other, while those of the page cache overlap. An append would feel that.
+        let piece_bytes = self.budget.window.piece_bytes().unwrap_or(u64::MAX);
+        if self.is_urgent && size_bytes > piece_bytes {
             return None;
         }
+        let disk = &self.budget.disk;
         Some(Box::new(BudgetedDirectWriter {
-            writer: self.budget.disk.open_direct(path, size_bytes)?,
+            writer: disk.open_direct(path, size_bytes.min(piece_bytes))?,
             budget: self.budget.clone(),
+            is_urgent: self.is_urgent,
         }))
     }
 
@@ -126,9 +125,20 @@ impl DirectWriter for BudgetedDirectWriter {
     }
 
     fn write_blocks_at(&self, blocks: &[u8], position: u64) -> io::Result<()> {
-        let _permit = self.budget.window.acquire(blocks.len() as u64, true);
-        self.budget.window.record_written(blocks.len() as u64);
-        self.writer.write_blocks_at(blocks, position)
+        let window = &self.budget.window;
+        let piece_bytes = (window.piece_bytes()).map_or(blocks.len(), |bytes| bytes as usize);
+        let piece_bytes = piece_bytes.max(1).next_multiple_of(self.block_bytes());
+        let positions = (position..).step_by(piece_bytes);
+        for (piece, position) in blocks.chunks(piece_bytes).zip(positions) {
+            let size_bytes = piece.len() as u64;
+            if !self.is_urgent {
+                self.budget.wait_to_write(size_bytes);
+            }
+            let _permit = window.acquire(size_bytes, self.is_urgent);
+            window.record_written(size_bytes);
+            self.writer.write_blocks_at(piece, position)?;
+        }
+        Ok(())
     }
 }
 

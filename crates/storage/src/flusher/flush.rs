@@ -82,11 +82,14 @@ impl LogWriter {
                 return Ok(true);
             }
             // Only this thread changes the flushed part, so its end stays the same without the lock.
-            let appender = state.appender(&self.core.files, log.group, now_ms);
+            let mut appender = state.appender(&self.core.files, log.group, now_ms);
             let entries = ready_entries(&state);
-            let pause = state
-                .flush_begins_file(&entries)
-                .then(|| log.pause_prewrites());
+            let is_direct = state.flushes_directly();
+            if is_direct {
+                appender.bypass_page_cache(&self.core.prewriter.buffers);
+            }
+            let pause =
+                (is_direct || state.flush_begins_file(&entries)).then(|| log.pause_prewrites());
             (appender, entries, state.flushed_next, pause)
         };
         self.record_file_creation_intent()?;

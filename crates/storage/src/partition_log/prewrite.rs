@@ -10,7 +10,8 @@
 //! - Only the segment that the next flush writes to takes them. The reference names it, so recovery begins it at the
 //!   same offset.
 //! - The segment is not sealed, replaced or deleted before they are flushed, except after `LogWriter::end_prewrites`.
-//! - Nothing is prewritten while the flusher begins, seals or removes such a segment (`PrewritePause`).
+//! - Nothing is prewritten while the flusher begins, seals or removes such a segment, or writes to it directly
+//!   (`PrewritePause`).
 //! - Nothing is prewritten while a truncation is not durable, since a crash would bring the old entries back.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -104,6 +105,9 @@ impl LogState {
         let core = &log.core;
         let size = batch_bytes(entries.iter());
         let threshold_bytes = core.prewrite_threshold_bytes() as u64;
+        if size > 0 {
+            self.follows_small_appends = is_replicated && size < threshold_bytes;
+        }
         if size < threshold_bytes
             || !self.pending_truncations.is_empty()
             || log.prewrite_pauses.load(Ordering::Acquire) > 0
@@ -144,7 +148,7 @@ impl LogState {
             is_replicated,
             is_name_durable,
             creates_file: !is_name_durable && segment.log_bytes == 0,
-            has_readers: self.segment_at_last_read == Some(segment.id()),
+            has_readers: self.has_lagging_readers(),
             committed_next: self.committed_next,
             entries: entries.iter().map(|one| one.entry.clone()).collect(),
         })
@@ -153,6 +157,16 @@ impl LogState {
     /// A reader is behind the entries in memory, so the rest of the active segment belongs in the page cache.
     pub(super) fn record_lagging_reader(&mut self) {
         self.segment_at_last_read = Some(self.segment_to_fill(0).id());
+    }
+
+    fn has_lagging_readers(&self) -> bool {
+        self.segment_at_last_read == Some(self.segment_to_fill(0).id())
+    }
+
+    /// Whether the next flush bypasses the page cache. A direct write must be the last in its file, so that flush
+    /// pauses prewrites. The size of the last append keeps such pauses away from a log with large ones.
+    pub fn flushes_directly(&self) -> bool {
+        self.follows_small_appends && !self.has_prewritten_entries() && !self.has_lagging_readers()
     }
 
     /// Where an unflushed entry will lie if all entries before it go to this segment.

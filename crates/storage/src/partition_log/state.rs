@@ -62,6 +62,8 @@ pub struct LogState {
     pub prewrite_segment: Option<SegmentId>,
     /// The segment that was being filled when a consumer or Raft last read this log from its files.
     pub segment_at_last_read: Option<SegmentId>,
+    /// The last batches came from a leader, and were too small for a prewrite.
+    pub follows_small_appends: bool,
     /// A large append went through the WAL because the last checkpoint does not name the active segment.
     pub has_missed_prewrite: bool,
     /// The unsealed segments that have taken prewrites, in order. Only recovery finds more than one.

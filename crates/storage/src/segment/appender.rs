@@ -16,7 +16,7 @@ use super::sidecar::SlotFields;
 use super::{
     PrewrittenSegment, Segment, SegmentFileKind, SegmentId, log_dir, marker_index, sidecar,
 };
-use crate::disk::write_back_full_pieces;
+use crate::disk::{DirectBuffers, write_back_full_pieces};
 use crate::entry::{LogEntry, LogEntryPayload};
 use crate::error::{CANNOT_SYNC, StorageError};
 use crate::timestamp_window::{EntryTimestamps, TimestampWindow};
@@ -49,6 +49,7 @@ pub struct SegmentAppender<'a> {
     is_in_run: bool,
     sidecar: Vec<u8>,
     indexer: SegmentIndexer,
+    direct_buffers: Option<&'a DirectBuffers>,
 }
 
 impl<'a> SegmentAppender<'a> {
@@ -77,7 +78,13 @@ impl<'a> SegmentAppender<'a> {
             is_in_run: false,
             sidecar: Vec::new(),
             indexer: SegmentIndexer::default(),
+            direct_buffers: None,
         }
+    }
+
+    /// Writes the batches directly where that pays. Nothing else may write to the log's files meanwhile.
+    pub fn bypass_page_cache(&mut self, buffers: &'a DirectBuffers) {
+        self.direct_buffers = Some(buffers);
     }
 
     /// With `is_prewritten`, the entry's batches are in the file already.
@@ -246,7 +253,15 @@ impl<'a> SegmentAppender<'a> {
                 // Left by a crash before this part of the log was checkpointed.
                 file.set_size(0)?;
             }
-            file.write_at(parts, position)?;
+            let buffers = self.direct_buffers.filter(|_| kind == SegmentFileKind::Log);
+            let direct = buffers.and_then(|_| {
+                let path = self.files.path(self.group, id, kind);
+                self.files.disk().open_direct(&path, size)
+            });
+            match buffers.zip(direct) {
+                Some((buffers, direct)) => buffers.write_at(&*file, &*direct, parts, position)?,
+                None => file.write_at(parts, position)?,
+            }
             write_back_full_pieces(&*file, position..position + size);
             Ok(file)
         };

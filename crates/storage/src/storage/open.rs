@@ -33,7 +33,7 @@ use crate::wal::folder::WalFolder;
 use crate::wal::writer::{WalHooks, WalWriter};
 use crate::wal::{SegmentPrewriter, WalFiles, WalQueue, WalRecord};
 
-/// How many logs are flushed at once. A flush only copies to the page cache, so each also needs a core.
+/// How many logs are flushed at once. A flush mostly copies, so each also needs a core.
 const FLUSH_THREADS_MAX: usize = 4;
 /// A checkpoint's fsyncs wait for the disk, and this many at once take little longer than one.
 const SYNC_THREADS_MAX: usize = 8;

@@ -76,7 +76,8 @@ pub struct SegmentPrewriter {
     syncing: RwLock<()>,
     threads: Mutex<ThreadCounts>,
     gate: SyncGate,
-    buffers: DirectBuffers,
+    /// Flushes use them too.
+    pub buffers: DirectBuffers,
     /// A driven storage never probes it, so the threshold stays the same there.
     pub sync_cost: FsyncLatencyEstimator,
     syncs: AtomicU64,

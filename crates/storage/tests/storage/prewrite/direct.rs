@@ -1,4 +1,4 @@
-//! A follower writes the whole blocks of its prewrites directly.
+//! A follower writes the whole blocks of its prewrites and flushes directly.
 
 use super::*;
 
@@ -152,4 +152,66 @@ fn a_failed_direct_write_confirms_nothing_and_stops_the_storage() {
     let failed = bench.append(1, LARGE).unwrap_err();
     assert!(matches!(failed, StorageError::Poisoned { .. }), "{failed}");
     bench.assert_survives();
+}
+
+/// Appends entries that go through the WAL, and together fill several blocks.
+fn append_small_entries(bench: &mut Bench) {
+    (0..4).for_each(|_| bench.append(1, 400).unwrap());
+}
+
+/// Flushes, and returns how many bytes that wrote directly.
+fn direct_bytes_of_flush(bench: &Bench) -> u64 {
+    let before = bench.disk.direct_bytes();
+    bench.flush();
+    bench.assert_plain();
+    bench.assert_survives();
+    bench.disk.direct_bytes() - before
+}
+
+#[test]
+fn only_a_follower_without_prewrites_ahead_flushes_directly() {
+    let mut bench = Bench::new();
+    append_small_entries(&mut bench);
+    assert!(direct_bytes_of_flush(&bench) >= 1024);
+
+    bench.append(1, LARGE).unwrap();
+    append_small_entries(&mut bench);
+    assert_eq!(direct_bytes_of_flush(&bench), 0);
+
+    for _ in 0..4 {
+        let entry = bench.entry(1, 400);
+        append(&bench.log, vec![entry.clone()]).unwrap();
+        bench.written.push(entry);
+    }
+    assert_eq!(direct_bytes_of_flush(&bench), 0);
+}
+
+#[test]
+fn power_can_fail_at_every_call_of_a_direct_flush() {
+    let mut torn_blocks = 0;
+    // Head, blocks, tail, and the other files.
+    for calls in 0..6 {
+        let mut bench = Bench::new();
+        append_small_entries(&mut bench);
+        let last = next_index(&bench.log) - 1;
+        bench.disk.fail_power_after(calls);
+        bench.log.set_committed(last);
+        // With enough calls, it succeeds.
+        let _ = bench.log.export(last);
+        for disk in crashes_with_one_loss(&bench.disk) {
+            torn_blocks += disk.torn_blocks();
+            let (storage, log) = start(&disk);
+            assert!(!log.is_damaged() && !log.is_incomplete());
+            assert_eq!(entries(&log), bench.written);
+            let mut next = Bench {
+                disk,
+                storage,
+                log,
+                written: bench.written.clone(),
+            };
+            append_small_entries(&mut next);
+            direct_bytes_of_flush(&next);
+        }
+    }
+    assert!(torn_blocks > 0);
 }
