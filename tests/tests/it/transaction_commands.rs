@@ -58,6 +58,14 @@ fn open_and_hanging_transactions_are_found_and_aborted() {
         operator.chronik("transaction list --search STUCK --open-ms-min 0")["total_count"],
         1
     );
+    let route = "GET /v1/transactions?sort=open&page_size=1";
+    let page = cluster.rest().exchange(route, &[], None).text;
+    let page: serde_json::Value = serde_json::from_str(&page).expect("JSON");
+    assert_eq!(page["total_count"], 3);
+    assert_eq!(
+        columns(&page["transactions"], "transactional_id topics"),
+        json!([["stuck/1", [{"topic": "t", "partitions": [0]}]]])
+    );
     let in_partition = operator.chronik("transaction list --topic t --partition 0");
     assert_eq!(
         columns(&in_partition["transactions"], "transactional_id topics"),

@@ -55,16 +55,25 @@ pub async fn list_transactions(
     }
     let (mut all, has_all_ids) =
         coordinator::list_available_transactions(&api.controller, &image).await;
-    let has_all_topics = coordinator::fill_in_topics(&api.controller, &image, &mut all).await;
-    let complete = has_all_ids && (has_all_topics || query.topic.is_none());
-    api.run_slow_work(move || {
+    let open_ms_min = query.open_ms_min;
+    let filter = move || {
         all.retain(|one| {
             state.is_none_or(|state| one.state == state)
-                && one.open_ms >= query.open_ms_min
+                && one.open_ms >= open_ms_min
                 && one.transactional_id.to_lowercase().contains(&search)
-                && (query.topic.as_deref())
-                    .is_none_or(|topic| is_open_in(one, topic, query.partition))
         });
+        all
+    };
+    let mut all = api.run_slow_work(filter).await?;
+    // Topics take a further call to the coordinators, so those beyond the page are fetched only to filter by them.
+    let is_by_topic = query.topic.is_some();
+    let has_needed_topics =
+        !is_by_topic || coordinator::fill_in_topics(&api.controller, &image, &mut all).await;
+    let complete = has_all_ids && has_needed_topics;
+    let select_page = move || -> Result<dto::Transactions, ApiError> {
+        if let Some(topic) = &query.topic {
+            all.retain(|one| is_open_in(one, topic, query.partition));
+        }
         let total_count = all.len();
         let page = paginate(&page, all, |one| {
             let since = one.open_ms.and(one.started_at_ms).unwrap_or(i64::MAX);
@@ -79,14 +88,18 @@ pub async fn list_transactions(
             )
         })?;
         let (transactions, next_page_token) = (page.items, page.next_page_token);
-        Ok(Json(dto::Transactions {
+        Ok(dto::Transactions {
             transactions,
             total_count,
             complete,
             next_page_token,
-        }))
-    })
-    .await?
+        })
+    };
+    let mut listed = api.run_slow_work(select_page).await??;
+    if !is_by_topic {
+        coordinator::fill_in_topics(&api.controller, &image, &mut listed.transactions).await;
+    }
+    Ok(Json(listed))
 }
 
 fn is_open_in(transaction: &dto::Transaction, topic: &str, partition: Option<i32>) -> bool {
