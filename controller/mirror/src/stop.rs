@@ -4,13 +4,13 @@
 //! partitions and any leading controller complete the switch, also without the request.
 
 use std::collections::{BTreeSet, HashSet};
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
 use chronik_controller_core::controller::ControllerRole;
 use chronik_controller_metadata::command::mirror::{MirrorAction, MirrorTopicTransition};
 use chronik_kafka_client::SourceMetadata;
 use chronik_proto::v1::MirrorPhase;
+use chronik_rest::preview::fingerprint;
 use chronik_rest_types as dto;
 use chronik_types::backoff::Backoff;
 use chronik_types::clock::now_ms;
@@ -79,11 +79,9 @@ pub fn dry_run_response(
     }
 }
 
-/// A digest of the names and source ids of the topics, in any order.
+/// The fingerprint of the names and source ids of the topics, in any order.
 fn plan_id<'a>(topics: impl Iterator<Item = (&'a str, Uuid)>) -> String {
-    let mut hasher = DefaultHasher::new();
-    BTreeSet::from_iter(topics).hash(&mut hasher);
-    format!("{:016x}", hasher.finish())
+    fingerprint(BTreeSet::from_iter(topics))
 }
 
 impl<'a> SwitchOperation<'a> {
