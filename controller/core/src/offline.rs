@@ -24,6 +24,10 @@ impl OfflinePartitions {
         }
     }
 
+    pub fn reported(&self) -> &BTreeSet<PartitionKey> {
+        &self.reported
+    }
+
     pub fn contains(&self, image: &ClusterImage, topic: &Topic, partition: &Partition) -> bool {
         let key = (topic.topic_id, partition.partition);
         self.reported.contains(&key) || is_in_state(image, topic, partition, Offline)

@@ -1,6 +1,10 @@
 //! The metrics of a controller that are easiest to move in its own process.
 
+use std::collections::BTreeSet;
+
+use chronik_controller_core::offline::OfflinePartitions;
 use chronik_controller_metadata::command::Command;
+use chronik_types::id::{PartitionIndex, TopicId};
 
 use crate::common::{FakeBroker, Group, heartbeat, until};
 
@@ -58,4 +62,31 @@ async fn the_worker_thread_is_checked_for_stalls() {
     })
     .await;
     assert!(count > 0);
+}
+
+#[tokio::test]
+async fn a_follower_copies_the_leaders_offline_partitions_and_checks_by_itself_without_one() {
+    let mut group = Group::start(3).await;
+    let follower = group.follower_of(group.leader().await);
+    group.kill(follower).await;
+    let mut config = group.config(follower);
+    config.sample_interval_ms = 100;
+    group.restart_with(follower, config).await;
+    let others = Vec::from_iter((0..3).filter(|index| *index != follower));
+    // No broker reports this partition, so the follower can only get it from the leader.
+    let reported = BTreeSet::from([(TopicId::default(), PartitionIndex(7))]);
+    let shown = |group: &Group| group.controller(follower).metrics().offline_partitions();
+    let is_copied = |group: &Group| {
+        for index in &others {
+            let metrics = group.controller(*index).metrics();
+            metrics.set_offline_partitions(OfflinePartitions::new(reported.clone()));
+        }
+        *shown(group).reported() == reported
+    };
+    group.until("the leader's result", is_copied).await;
+    for index in others {
+        group.kill(index).await;
+    }
+    let is_own = |group: &Group| shown(group).reported().is_empty();
+    group.until("a result of its own", is_own).await;
 }

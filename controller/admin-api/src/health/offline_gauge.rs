@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use chronik_controller_core::controller::{ControllerHandle, work_pools};
 use chronik_controller_core::offline::OfflinePartitions;
+use chronik_controller_core::sampler::{SampleQuery, forward_to_leader};
 use chronik_controller_metadata::command::PartitionKey;
 use futures::future::BoxFuture;
 
 use crate::broker_reports::BrokerReports;
 
-/// Asks the brokers once in each sample interval. Every controller does, because each serves lists. Never returns.
+/// The leader asks the brokers once in each sample interval. The other controllers serve lists too, so they copy its
+/// result, and ask the brokers only if that fails. Never returns.
 pub fn run_offline_gauge(controller: ControllerHandle) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let interval = Duration::from_millis(controller.config().sample_interval_ms);
@@ -32,12 +34,21 @@ async fn check(
     controller: ControllerHandle,
     before: BTreeSet<PartitionKey>,
 ) -> BTreeSet<PartitionKey> {
-    let now = unwritable_partitions(&BrokerReports::fetch_once(&controller).await);
-    let lasting = now.intersection(&before).copied().collect();
+    let (lasting, now) = if let Some(lasting) = copy_from_leader(&controller).await {
+        (lasting.clone(), lasting)
+    } else {
+        let now = unwritable_partitions(&BrokerReports::fetch_once(&controller).await);
+        (now.intersection(&before).copied().collect(), now)
+    };
     controller
         .metrics()
         .set_offline_partitions(OfflinePartitions::new(lasting));
     now
+}
+
+async fn copy_from_leader(controller: &ControllerHandle) -> Option<BTreeSet<PartitionKey>> {
+    let json = forward_to_leader(controller, &SampleQuery::ReportedOffline).await;
+    serde_json::from_str(&json.ok()??).ok()
 }
 
 fn unwritable_partitions(broker_reports: &BrokerReports) -> BTreeSet<PartitionKey> {

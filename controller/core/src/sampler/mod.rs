@@ -10,7 +10,9 @@ mod overview;
 mod query;
 
 pub use brokers::describe_replicas;
-pub use query::{SampleQuery, SamplesRpc, invalidate_sample, query_sample, visible_groups};
+pub use query::{
+    SampleQuery, SamplesRpc, forward_to_leader, invalidate_sample, query_sample, visible_groups,
+};
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -32,6 +32,8 @@ pub enum SampleQuery {
     Balancer,
     /// From the gateways' last heartbeats.
     GatewayMemory,
+    /// The partitions that only the brokers' reports show as offline.
+    ReportedOffline,
     /// From the brokers' reports of progress.
     CatchUpOverview,
     /// The replicas of each of these partitions that are behind.
@@ -53,21 +55,32 @@ pub fn query_sample(
     query: SampleQuery,
 ) -> BoxFuture<'_, Result<String, Status>> {
     Box::pin(async move {
-        let role = *controller.role().borrow();
-        if let ControllerRole::Follower { leader } = role
-            && let Some(channel) = controller.peers().channel(leader)
-        {
-            let request = v1::QuerySampleRequest {
-                query: to_json(&query)?,
-            };
-            match timeout(LEADER_WAIT, rpc::samples(channel).query_sample(request)).await {
-                Ok(Ok(response)) => return Ok(response.into_inner().json),
-                Ok(Err(status)) if status.code() == Code::InvalidArgument => return Err(status),
-                failure => tracing::debug!(?failure, "the leading controller sent no sample"),
-            }
+        match forward_to_leader(controller, &query).await? {
+            Some(json) => Ok(json),
+            None => evaluate_in_pool(controller, query).await,
         }
-        evaluate_in_pool(controller, query).await
     })
+}
+
+/// The leader's response as JSON. `None` if this controller follows no leader, or gets no response from it.
+pub async fn forward_to_leader(
+    controller: &ControllerHandle,
+    query: &SampleQuery,
+) -> Result<Option<String>, Status> {
+    let role = *controller.role().borrow();
+    if let ControllerRole::Follower { leader } = role
+        && let Some(channel) = controller.peers().channel(leader)
+    {
+        let request = v1::QuerySampleRequest {
+            query: to_json(query)?,
+        };
+        match timeout(LEADER_WAIT, rpc::samples(channel).query_sample(request)).await {
+            Ok(Ok(response)) => return Ok(Some(response.into_inner().json)),
+            Ok(Err(status)) if status.code() == Code::InvalidArgument => return Err(status),
+            failure => tracing::debug!(?failure, "the leading controller sent no sample"),
+        }
+    }
+    Ok(None)
 }
 
 /// The groups that a user without a role may see, as JSON. This controller has checked the login, so it responds from a
@@ -134,6 +147,9 @@ async fn evaluate_query(
         }
         SampleQuery::GatewayMemory => {
             to_json(&samples.gateways.memory_findings(&controller.image()))
+        }
+        SampleQuery::ReportedOffline => {
+            to_json(controller.metrics().offline_partitions().reported())
         }
         SampleQuery::CatchUpOverview => to_json(&controller.catch_up_overview()),
         SampleQuery::CatchUps(groups) => to_json(&lagging_replicas(controller, groups)),
