@@ -64,8 +64,8 @@ pub async fn alter_resources(
         let allowed = authorize_config_resource(context, needs, *resource_type, name);
         let allowed = allowed.map_err(|code| (code, code.denial_message()));
         let requested = allowed.and_then(|()| {
-            let requested = validate_changes(resource)?;
-            if let ResourceChanges::NonTopic(ResourceKind::Group, changes) = &requested {
+            let mut requested = validate_changes(resource)?;
+            if let ResourceChanges::NonTopic(ResourceKind::Group, changes) = &mut requested {
                 authorize_group_changes(context, [write_topic, of_cluster], name, changes)?;
             }
             Ok(requested)

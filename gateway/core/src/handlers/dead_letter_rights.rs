@@ -18,11 +18,12 @@ use crate::error::ErrorCode;
 use crate::services::RequestContext;
 
 /// What a request sets counts even if the image has it already, because another request may change it first.
+/// If the decision rests on the image, `changes` gets an expectation that the controllers check.
 pub fn authorize_group_changes(
     context: &RequestContext,
     [write_topic, alter_cluster]: [RequiredRight; 2],
     group: &str,
-    changes: &[v1::ConfigChange],
+    changes: &mut Vec<v1::ConfigChange>,
 ) -> Result<(), AdminOutcome> {
     let topic = value_set_by(changes, DEAD_LETTER_TOPIC).filter(|topic| !topic.is_empty());
     if let Some(topic) = &topic {
@@ -35,7 +36,8 @@ pub fn authorize_group_changes(
         .image
         .resource_configs
         .get(ResourceKind::Group, group);
-    let directs_copies = match value_set_by(changes, DEAD_LETTER_COPY_RECORD) {
+    let copies = value_set_by(changes, DEAD_LETTER_COPY_RECORD);
+    let directs_copies = match &copies {
         Some(copies) => copies == "true",
         None => topic.is_some() && effective_value(configs, DEAD_LETTER_COPY_RECORD) == "true",
     };
@@ -43,6 +45,13 @@ pub fn authorize_group_changes(
         let why = "Copies of records in dead letters need ALTER_CONFIGS permission.";
         let allowed = context.authorize(alter_cluster, CLUSTER);
         allowed.map_err(|code| denial(code, why))?;
+    } else if topic.is_some() && copies.is_none() && !context.is_allowed(alter_cluster, CLUSTER) {
+        // The image may be stale, or copies may be switched on before this request arrives.
+        changes.push(v1::ConfigChange {
+            name: DEAD_LETTER_COPY_RECORD.to_owned(),
+            operation: Operation::Expect.into(),
+            value: "false".to_owned(),
+        });
     }
     Ok(())
 }

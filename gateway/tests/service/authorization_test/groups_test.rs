@@ -128,3 +128,32 @@ async fn dead_letters_need_the_right_to_write_their_topic_and_copies_that_of_the
         .await;
     assert_eq!(denial_of(DEAD_LETTER_COPY_RECORD, "true").await, None);
 }
+
+#[tokio::test]
+async fn copies_are_not_redirected_through_a_gateway_that_does_not_know_of_them() {
+    use chronik_types::group_config::{DEAD_LETTER_COPY_RECORD, DEAD_LETTER_TOPIC};
+    use chronik_types::resource_configs::{ResourceEntry, ResourceKind};
+
+    let cluster = Cluster::enforcing().await;
+    let own = [(ALTER_CONFIGS_GROUP, "g"), (WRITE_TOPIC, "dlq.own")];
+    cluster.allow(&own).await;
+    let mut client = cluster.client(0).await;
+    let mut request = k::IncrementalAlterConfigsRequest::default();
+    let resource = add(&mut request.resources);
+    (resource.resource_type, resource.resource_name) = (32, "g".into());
+    let config = add(&mut resource.configs);
+    (config.name, config.value) = (DEAD_LETTER_TOPIC.into(), Some("dlq.own".into()));
+    assert_eq!(client.call(&request, 1).await.responses[0].error_code, 0);
+
+    // The gateway is not notified of this change.
+    cluster.controller.image.send_if_modified(|image| {
+        image.resource_configs.set(ResourceEntry {
+            kind: ResourceKind::Group,
+            name: "g".to_owned(),
+            configs: [(DEAD_LETTER_COPY_RECORD.to_owned(), "true".to_owned())].into(),
+        });
+        false
+    });
+    let code = client.call(&request, 1).await.responses[0].error_code;
+    assert_eq!(code, ErrorCode::InvalidConfig.code());
+}

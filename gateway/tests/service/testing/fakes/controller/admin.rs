@@ -167,6 +167,14 @@ impl v1::admin_server::Admin for ControllerService {
             match change.operation() {
                 Operation::Delete => drop(configs.remove(&change.name)),
                 Operation::ResetOthers => configs.clear(),
+                Operation::Expect => {
+                    if group_config::effective_value(&configs, &change.name) != change.value {
+                        return Ok(Response::new(v1::AlterResourceConfigsResponse {
+                            error: v1::AdminError::InvalidConfig.into(),
+                            error_message: format!("{} has another value", change.name),
+                        }));
+                    }
+                }
                 _ => match canonical(&change.name, &change.value) {
                     Ok(value) => drop(configs.insert(change.name, value)),
                     Err(error_message) => {
