@@ -121,3 +121,31 @@ fn a_list_that_cannot_be_used_is_an_error() {
         assert_says(load(&folder, "server", None).unwrap_err(), cause);
     }
 }
+
+#[test]
+fn the_list_of_another_ca_is_accepted_only_beside_those_of_all_trusted_cas() {
+    let (folder, other) = (Folder::new(), Folder::new());
+    let validity = CertificateValidity::for_days(1);
+    folder.issue("server", CertificateUsage::Server, validity);
+    let stranger = CertificateAuthority::create("Other CA", validity).unwrap();
+    other.write("ca.crt", stranger.cert_pem());
+    other.write("ca.key", stranger.key_pem());
+    let [own_list, other_list] = [&folder, &other].map(|one| {
+        revoke(one, &[]);
+        one.read("ca.crl")
+    });
+
+    folder.write("ca.crl", &other_list);
+    let error = load(&folder, "server", None).unwrap_err();
+    assert_says(
+        error,
+        "is of 'CN=Other CA', which is not in the CA file, and the trusted CA 'CN=Test CA' has no list",
+    );
+    folder.write("ca.crl", [&*other_list, &*own_list].concat());
+    load(&folder, "server", None).unwrap();
+
+    // While the CA is being changed, the new one needs no list.
+    folder.write("ca.crl", own_list);
+    folder.write("ca.crt", folder.read("ca.crt") + stranger.cert_pem());
+    load(&folder, "server", None).unwrap();
+}
