@@ -273,6 +273,10 @@ async fn locate_tombstone_keys(
         error
     })?;
     reading.check_topic_id(Some(&admitted.topic.topic_id.0.to_string()))?;
+    // Only the quota of bytes counts here, because this request's own work may have used up that of time.
+    if !reading.throttle.try_charge_bytes(0) {
+        return Err(over_quota_error(&caller.principal, &reading.throttle));
+    }
     // To wait here would keep the request's permit from other writes.
     let _permit = admitted.shared.key_searches.try_acquire().map_err(|_| {
         ApiError::unavailable(

@@ -176,3 +176,70 @@ async fn a_partition_without_a_leader_is_reported_and_keeps_the_search_open() {
     })
     .await;
 }
+
+/// The topic `t` is compacted.
+async fn start_compacted() -> Cluster {
+    let cluster = start().await;
+    cluster.controller.change_image(|image| {
+        let topic_id = image.topic_by_name("t").unwrap().topic_id;
+        let topic = std::sync::Arc::make_mut(image.topics.get_mut(&topic_id).unwrap());
+        topic
+            .configs
+            .insert("cleanup.policy".to_owned(), "compact".to_owned());
+    });
+    until("a search for the key", async || {
+        write_tombstone(&cluster, false).await["results"][0]["key_not_found"] == true
+    })
+    .await;
+    cluster
+}
+
+async fn write_tombstone(cluster: &Cluster, skip_key_search: bool) -> Value {
+    let body = json!({"records": [{"key": "k"}], "skip_key_search": skip_key_search, "timeout_ms": 60_000});
+    post(cluster, "records", body).await
+}
+
+#[tokio::test]
+async fn a_tombstones_key_is_not_searched_above_the_fetch_quota() {
+    let cluster = start_compacted().await;
+    cluster.brokers[0].set_records(10, crate::testing::batch(&vec![0; 100_000]));
+    cluster
+        .set_quota("user", "consumer_byte_rate", Some(100.0))
+        .await;
+    let fetch = super::fetch_test::fetch("t", &[0], 10_000, 1 << 20);
+    cluster.client(0).await.call(&fetch, 11).await;
+    let written_count = batches(&cluster).len();
+    let refused = write_tombstone(&cluster, false).await;
+    assert_eq!(refused["status"], 429, "{refused}");
+    assert_eq!(batches(&cluster).len(), written_count);
+    let response = write_tombstone(&cluster, true).await;
+    assert_eq!(response["results"][0]["outcome"], "written", "{response}");
+}
+
+#[tokio::test]
+async fn a_third_search_for_keys_is_refused_and_other_writes_go_on() {
+    let cluster = start_compacted().await;
+    let broker = &cluster.brokers[0].state;
+    *broker.log_start.lock() = Some(0);
+    *broker.holds_fetches.lock() = true;
+    let searches = futures::future::join(
+        write_tombstone(&cluster, false),
+        write_tombstone(&cluster, false),
+    );
+    let others = async {
+        until("both searches read", async || {
+            broker.fetches.lock().len() == 2
+        })
+        .await;
+        let refused = write_tombstone(&cluster, false).await;
+        assert_eq!(refused["status"], 503, "{refused}");
+        let detail = refused["detail"].as_str().unwrap();
+        assert!(detail.contains("the keys of other tombstones"), "{detail}");
+        let response = write_tombstone(&cluster, true).await;
+        assert_eq!(response["results"][0]["outcome"], "written", "{response}");
+    };
+    tokio::select! {
+        ended = searches => panic!("{ended:?}"),
+        () = others => {}
+    }
+}

@@ -19,7 +19,7 @@ const EXCEEDED: i16 = ErrorCode::ThrottlingQuotaExceeded as i16;
 
 impl Cluster {
     /// Sets or removes the default quota of an entity type.
-    async fn set_quota(&self, entity_type: &str, key: &str, value: Option<f64>) {
+    pub(super) async fn set_quota(&self, entity_type: &str, key: &str, value: Option<f64>) {
         let mut client = self.client(0).await;
         client.client_id = "operator";
         let request = alter(vec![alteration(&[(entity_type, None)], &[(key, value)])]);
