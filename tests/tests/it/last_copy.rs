@@ -8,7 +8,7 @@ use chronik_tests::kafka_tools::{CONFIGS, KafkaTools};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::numbered::{read, write};
 use chronik_tests::operator::Operator;
-use chronik_tests::tools::{run, words};
+use chronik_tests::tools::{kcat, run, run_ok, words};
 use chronik_tests::wait::{holds, wait_for};
 use chronik_tests::{log_files, program};
 use reqwest::Method;
@@ -174,7 +174,10 @@ fn a_groups_position_goes_back_to_the_first_lost_offset() {
         operator.run(line).output_of_success(line)
     };
     assert_eq!(position().trim(), "one,0,0");
-    operator.chronik(move_to_end);
+    // From its old position, the group would skip the first five of the new records.
+    let line = format!("-b {} -q -e -f %o, -G g one", cluster.bootstrap());
+    let consumed = run_ok(&mut kcat(&words(&line)), "", DEADLINE);
+    assert_eq!(consumed, "0,1,2,3,4,5,6,7,8,9,");
     assert_eq!(position().trim(), "one,0,10");
     cluster.stop();
 }

@@ -198,7 +198,8 @@ fn configure_the_group(cluster: &Cluster, admin: &Operator) {
         let response = cluster
             .rest()
             .exchange(route, &[], Some(with_blank.clone()));
-        holds(response.status == 400, response.status)
+        let names_the_blank = response.text.contains("begins or ends with a blank");
+        holds(response.status == 400 && names_the_blank, &response.text)
     });
     admin.chronik(&format!(
         "{line} --set errors.deadletterqueue.topic.name=dlq.jobs"
