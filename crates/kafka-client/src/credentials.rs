@@ -236,7 +236,7 @@ impl Credentials {
         if protocol.has_tls() {
             let config = client_config_from_sources(cas, certificate.zip(key));
             Ok(Some(Arc::new(config.map_err(|error| error.to_string())?)))
-        } else if self.cert_file.is_some() || self.ca_file.is_some() {
+        } else if certificate.is_some() || cas.is_some() {
             Err(format!(
                 "{protocol} uses no certificates; set protocol to SSL or SASL_SSL"
             ))

@@ -163,6 +163,13 @@ fn certificates_and_keys_may_be_values_of_properties() {
     );
     let error = broken.load("old").err().unwrap();
     assert!(error.contains("ssl.truststore.certificates"), "{error}");
+    for lines in ["ssl.ca.pem=a", "ssl.certificate.pem=a\nssl.key.pem=b"] {
+        let plain = with_properties(&file, &format!("security.protocol=PLAINTEXT\n{lines}"));
+        assert_eq!(
+            plain.load("old").err().unwrap(),
+            "old: PLAINTEXT uses no certificates; set protocol to SSL or SASL_SSL"
+        );
+    }
 }
 
 #[tokio::test]

@@ -86,21 +86,21 @@ pub(crate) fn apply_properties(
     all.extend(parse_jaas_options(&jaas));
     let password = apply_login(&mut all, settings)?;
     // The table's files come first: Java's are often key stores, which have to be converted.
-    let mut pem = |file: &mut Option<PathBuf>, texts: [&'static str; 2], files: [&str; 2]| {
-        let inline = texts.map(|key| all.remove(key).map(|text| InlinePem::new(key, &text)));
-        let inline = inline
-            .into_iter()
-            .flatten()
-            .next()
-            .filter(|_| file.is_none());
-        if file.is_none() && inline.is_none() {
-            *file = files
-                .iter()
-                .find_map(|key| all.get(*key))
-                .map(PathBuf::from);
-        }
-        inline
-    };
+    let mut applied_keys = Vec::new();
+    let mut pem =
+        |file: &mut Option<PathBuf>, texts: [&'static str; 2], files: [&'static str; 2]| {
+            if file.is_some() {
+                return None;
+            }
+            let mut keys = texts.into_iter().chain(files);
+            let (key, value) = keys.find_map(|key| Some((key, all.get(key)?)))?;
+            applied_keys.push(key);
+            if files.contains(&key) {
+                *file = Some(PathBuf::from(value));
+                return None;
+            }
+            Some(InlinePem::new(key, value))
+        };
     let (trusted, own) = ("ssl.truststore.location", "ssl.keystore.location");
     let cas = pem(
         &mut settings.ca_file,
@@ -117,13 +117,7 @@ pub(crate) fn apply_properties(
         ["ssl.key.pem", "ssl.keystore.key"],
         ["ssl.key.location", own],
     );
-    for key in [
-        "ssl.ca.location",
-        "ssl.certificate.location",
-        "ssl.key.location",
-        trusted,
-        own,
-    ] {
+    for key in applied_keys {
         all.remove(key);
     }
     all.retain(|key, value| {
@@ -430,6 +424,22 @@ mod tests {
                 "sasl.login.callback.handler.class",
                 "ssl.endpoint.identification.algorithm"
             ]
+        );
+    }
+
+    #[test]
+    fn certificates_that_others_override_are_listed() {
+        let text = "ssl.ca.pem=text\nssl.ca.location=/ca.crt\nssl.keystore.location=/pair.pem\nssl.key.pem=text";
+        let mut settings = Credentials {
+            key_file: Some("/own.key".into()),
+            ..Credentials::default()
+        };
+        let extras = apply_properties(text, &mut settings).unwrap();
+        assert_eq!(extras.unapplied_keys, ["ssl.ca.location", "ssl.key.pem"]);
+        assert!(extras.cas.is_some() && extras.key.is_none());
+        assert_eq!(
+            [settings.ca_file, settings.cert_file, settings.key_file],
+            [None, Some("/pair.pem".into()), Some("/own.key".into())]
         );
     }
 }
