@@ -35,7 +35,7 @@ use crate::catch_up;
     responses((status = 200, body = dto::ClusterHealth)))]
 pub async fn describe_health(State(api): State<AdminApiState>) -> Json<dto::ClusterHealth> {
     let (
-        mut problems,
+        (mut problems, lone_founders),
         broker_reports,
         unaccounted,
         of_features,
@@ -45,7 +45,7 @@ pub async fn describe_health(State(api): State<AdminApiState>) -> Json<dto::Clus
         keys,
         behind,
     ) = tokio::join!(
-        controllers::controller_problems(&api),
+        controllers::controller_findings(&api),
         BrokerReports::fetch(&api.controller),
         crate::recovery::recovery_problems(&api.controller),
         join_all(api.features.iter().map(|feature| feature.health())),
@@ -82,6 +82,7 @@ pub async fn describe_health(State(api): State<AdminApiState>) -> Json<dto::Clus
         count: 1,
         detail: "retention and compaction are paused since the restore (see `chronik topic recover --all`)".to_owned(),
     }));
+    warnings.extend(lone_founders);
     warnings.extend(of_features.warnings);
     warnings.extend(brokers::set_aside_files_problem(&broker_reports));
     warnings.extend(brokers::retention_holds_near_limit(&broker_reports));

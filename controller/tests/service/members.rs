@@ -269,3 +269,40 @@ async fn a_lone_founder_waits_for_every_address_that_may_have_its_cluster() {
     group.restart_with(0, discovering(&group, 0, 0, 1)).await;
     until_members_are(&group, &[0]).await;
 }
+
+#[tokio::test]
+async fn health_names_a_controller_of_a_grown_cluster_that_would_found_another() {
+    let mut group = Group::unstarted(3).await;
+    let alone = Config {
+        controllers: Vec::new(),
+        ..group.config(0)
+    };
+    let warning = async |group: &Group, index| {
+        let (_, health) = send(group, index, Method::GET, "/v1/cluster/health", "").await;
+        let mut warnings = health["warnings"].as_array().unwrap().iter();
+        let found = warnings.find(|one| one["kind"] == "controllers-found-alone");
+        found.map(|one| one["detail"].as_str().unwrap().to_owned())
+    };
+    group.restart_with(0, alone.clone()).await;
+    until_members_are(&group, &[0]).await;
+    assert_eq!(warning(&group, 0).await, None);
+
+    group.stop(0).await;
+    group.restart_with(0, discovering(&group, 0, 1, 1)).await;
+    for index in [1, 2] {
+        add(&group, 0, index).await;
+        group
+            .restart_with(index, discovering(&group, index, 0, 0))
+            .await;
+        until_members_are(&group, &[0, 1, 2][..=index]).await;
+    }
+    assert_eq!(warning(&group, 1).await, None);
+
+    // These are the settings with which 0.5 let a cluster grow.
+    group.stop(0).await;
+    group.restart_with(0, alone).await;
+    for index in [0, 1] {
+        let detail = until("the warning", async || warning(&group, index).await).await;
+        assert!(detail.ends_with("empty disk: controller 1"), "{detail}");
+    }
+}

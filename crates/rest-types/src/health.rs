@@ -62,6 +62,8 @@ pub enum ProblemKind {
     ControllersLagging,
     ControllersDisagree,
     ControllersBehind,
+    /// A controller of a grown cluster would found a second cluster if it lost its disk.
+    ControllersFoundAlone,
     DeletionsPaused,
     BrokersUnreachable,
     PeersUnreachable,

@@ -2,6 +2,8 @@
 //!
 //! Invariant: the checks run at the same time, and end in bounded time also without a leader.
 
+use std::collections::BTreeMap;
+
 use chronik_controller_core::controller::{ControllerHandle, ControllerRole};
 use chronik_controller_core::health::problem_if_any;
 use chronik_controller_core::members;
@@ -20,13 +22,20 @@ use crate::api::AdminApiState;
 /// A controller gets no metadata if it last had the leader's whole log longer ago than this.
 const LAG_MAX_MS: u64 = 5_000;
 
-pub async fn controller_problems(api: &AdminApiState) -> Vec<HealthProblem> {
+/// The other controllers by id. One that does not respond has no description.
+type PeerDescriptions = BTreeMap<u64, Option<raft::PeerDescription>>;
+
+/// The problems, and a warning.
+pub async fn controller_findings(
+    api: &AdminApiState,
+) -> (Vec<HealthProblem>, Option<HealthProblem>) {
     let controller = &api.controller;
-    let (mut unresponsive, quorum, divergent) = tokio::join!(
-        find_unresponsive(controller),
+    let (peers, quorum, divergent) = tokio::join!(
+        describe_peers(controller),
         fetch_quorum(api),
         find_divergent(controller)
     );
+    let mut unresponsive = unresponsive_ids(&peers);
     let voters = controller.node().voter_ids();
     let live = voters
         .iter()
@@ -76,7 +85,7 @@ pub async fn controller_problems(api: &AdminApiState) -> Vec<HealthProblem> {
         what,
         &named(&divergent),
     ));
-    problems
+    (problems, lone_founder_warning(controller, &peers))
 }
 
 async fn find_divergent(controller: &ControllerHandle) -> Vec<u64> {
@@ -103,14 +112,43 @@ async fn find_divergent(controller: &ControllerHandle) -> Vec<u64> {
 
 /// The other controllers that do not respond, or have not started Raft.
 pub async fn find_unresponsive(controller: &ControllerHandle) -> Vec<u64> {
+    unresponsive_ids(&describe_peers(controller).await)
+}
+
+fn unresponsive_ids(peers: &PeerDescriptions) -> Vec<u64> {
+    let unresponsive = peers
+        .iter()
+        .filter(|(_, peer)| !peer.as_ref().is_some_and(|peer| peer.runs_raft));
+    unresponsive.map(|(id, _)| *id).collect()
+}
+
+/// Adding a controller is refused in this state, but 0.5 allowed it, and settings can be changed afterwards.
+fn lone_founder_warning(
+    controller: &ControllerHandle,
+    peers: &PeerDescriptions,
+) -> Option<HealthProblem> {
+    let config = controller.config();
+    let own = (config.founds_alone() && members::member_ids(controller).len() > 1)
+        .then_some(config.controller_id);
+    let others = peers
+        .iter()
+        .filter(|(_, peer)| peer.as_ref().is_some_and(|peer| peer.founds_alone));
+    let ids = own.into_iter().chain(others.map(|(id, _)| *id));
+    problem_if_any(
+        ProblemKind::ControllersFoundAlone,
+        "controllers whose settings name no other one, so that they would found a second cluster on an empty disk",
+        &Vec::from_iter(ids.map(|id| format!("controller {id}"))),
+    )
+}
+
+async fn describe_peers(controller: &ControllerHandle) -> PeerDescriptions {
     let own_id = controller.config().controller_id;
     let probes = join_all(members::member_ids(controller).into_iter().map(async |id| {
         let channel = controller.peers().channel(id)?;
         let describe = || raft::fetch_peer_description(channel.clone(), own_id, id);
         // The first call may use the connection to a process that has been restarted since.
         let response = timeout(HEALTH_RESPONSE_TIMEOUT, describe().or_else(|_| describe())).await;
-        let runs_raft = matches!(response, Ok(Ok(response)) if response.runs_raft);
-        (!runs_raft).then_some(id)
+        Some((id, response.ok().and_then(Result::ok)))
     }));
     probes.await.into_iter().flatten().collect()
 }

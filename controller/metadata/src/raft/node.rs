@@ -89,6 +89,7 @@ pub struct RaftNode {
 struct RaftNodeShared {
     controller_id: u64,
     write_timeout: Duration,
+    founds_alone: bool,
     peers: ControllerPeers,
     leadership: watch::Receiver<RaftLeadership>,
     /// Set once Raft is started.
@@ -213,6 +214,7 @@ impl RaftNode {
         let inner = RaftNodeShared {
             controller_id: config.controller_id,
             write_timeout: config.write_timeout(),
+            founds_alone: config.founds_alone(),
             peers,
             leadership: watched,
             member: OnceLock::new(),
@@ -276,6 +278,11 @@ impl RaftNode {
 
     pub fn membership_lock(&self) -> &tokio::sync::Mutex<()> {
         &self.inner.membership_lock
+    }
+
+    /// See [`Config::founds_alone`].
+    pub(super) fn founds_alone(&self) -> bool {
+        self.inner.founds_alone
     }
 
     /// What this controller reports about itself to its peers.

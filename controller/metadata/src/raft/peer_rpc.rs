@@ -40,6 +40,8 @@ pub struct PeerDescription {
     pub revision: u64,
     /// Whether the peer could connect back to the caller; `None` if it has not tried.
     pub reaches_caller: Option<bool>,
+    /// With an empty disk, the peer would found a cluster without asking any other controller.
+    pub founds_alone: bool,
 }
 
 /// Asks controller `to` for its identity.
@@ -170,6 +172,7 @@ pub fn own_description(node: &RaftNode) -> v1::ControllerDescription {
         members: image.controllers.values().map(Into::into).collect(),
         revision: image.revision,
         reaches_caller: None,
+        founds_alone: node.founds_alone(),
         state_hash: None,
         counters_hash: None,
     }
@@ -199,6 +202,7 @@ fn description_from_wire(
             configured_ids: wire.group.into_iter().collect(),
         },
         runs_raft: wire.takes_part,
+        founds_alone: wire.founds_alone,
         supported_level: ClusterLevel(wire.rules),
         build: wire.build,
         card: wire.card,

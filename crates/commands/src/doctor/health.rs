@@ -52,6 +52,9 @@ fn advice(kind: ProblemKind) -> &'static str {
         ControllersBehind => {
             "If newer controllers run, stop these. Otherwise restore the controllers (docs/controllers.md)."
         }
+        ControllersFoundAlone => {
+            "Restart that controller with a `discovery` that also finds the others (docs/controllers.md)."
+        }
         DeletionsPaused => "Start all brokers, and run `chronik topic recover --all`.",
         ControllersDisagree => {
             "Restart the controller that differs from the majority with an empty data folder (docs/controllers.md)."
