@@ -152,37 +152,53 @@ async fn offsets_are_committed_and_fetched_in_every_version() {
 }
 
 #[tokio::test]
-async fn an_offline_partition_of_a_held_group_gets_offset_0_and_fails_no_other() {
+async fn a_held_group_starts_at_the_log_start_and_waits_while_that_is_unknown() {
     let cluster = Cluster::with_coordinators().await;
-    cluster.controller.add_topic("held", 90, &[Some(1), None]);
     cluster.controller.change_image(|image| {
-        let topic_id = image.topic_by_name("held").unwrap().topic_id;
+        let topic_id = image.topic_by_name("t").unwrap().topic_id;
         let topic = std::sync::Arc::make_mut(image.topics.get_mut(&topic_id).unwrap());
         topic
             .configs
             .insert("retention.hold.groups".to_owned(), "g".to_owned());
     });
     let mut client = cluster.client(0).await;
-    let mut offsets_of = async |name: &str, partitions: Vec<i32>| {
-        let mut topic = k::offset_fetch_request::OffsetFetchRequestTopic::default();
-        topic.name = name.into();
-        topic.partition_indexes = partitions;
+    let mut offsets_of = async |group: &str, partitions: Option<Vec<i32>>| {
         let mut request = k::OffsetFetchRequest::default();
-        request.group_id = "g".into();
-        request.topics = Some(vec![topic]);
+        request.group_id = group.into();
+        request.topics = partitions.map(|partitions| {
+            let mut topic = k::offset_fetch_request::OffsetFetchRequestTopic::default();
+            (topic.name, topic.partition_indexes) = ("t".into(), partitions);
+            vec![topic]
+        });
         let response = client.call(&request, 7).await;
-        assert_eq!(response.error_code, 0);
         let partitions = response.topics[0].partitions.iter();
-        Vec::from_iter(
-            partitions.map(|p| (p.error_code, p.committed_offset, p.committed_leader_epoch)),
-        )
+        let offsets = partitions.map(|p| (p.committed_offset, p.committed_leader_epoch));
+        (response.error_code, Vec::from_iter(offsets))
     };
+    // The group has committed 42 in partition 0. The logs start at 101 and 102.
     until("the gateway gets the hold", async || {
-        offsets_of("held", vec![0]).await == [(0, 101, -1)]
+        offsets_of("g", Some(vec![0, 1])).await == (0, vec![(101, -1), (102, -1)])
     })
     .await;
-    let offsets = offsets_of("held", vec![0, 1]).await;
-    assert_eq!(offsets, [(0, 101, -1), (0, 0, -1)]);
+    let (committed, absent) = ((42, 1), (-1, -1));
+    assert_eq!(offsets_of("g", None).await, (0, vec![committed]));
+    assert_eq!(
+        offsets_of("other", Some(vec![0, 1])).await,
+        (0, vec![committed, absent])
+    );
+    *cluster.brokers[0].state.log_start.lock() = Some(7);
+    assert_eq!(offsets_of("g", Some(vec![0])).await, (0, vec![committed]));
+
+    for broker in &cluster.brokers {
+        broker.set_not_leader(10, crate::testing::hint(1, 0));
+        broker.set_not_leader(11, crate::testing::hint(2, 0));
+    }
+    assert_eq!(
+        offsets_of("g", Some(vec![0, 2])).await,
+        (0, vec![committed, (103, -1)])
+    );
+    let retriable = ErrorCode::CoordinatorLoadInProgress.code();
+    assert_eq!(offsets_of("g", Some(vec![1])).await.0, retriable);
 }
 
 #[tokio::test]

@@ -208,7 +208,13 @@ async fn fetch_from_coordinator(
         Some(topics) => select_requested_offsets(topics, offsets, named),
         None => all_visible_offsets(context, snapshot, offsets),
     };
-    held::fill_in_log_starts(&context.services, snapshot, &query.group, &mut topics).await;
+    // Consumers name their partitions. Tools that ask for all offsets get them as they were committed.
+    if query.topics.is_some()
+        && let Err(code) =
+            held::raise_to_log_starts(&context.services, snapshot, &query.group, &mut topics).await
+    {
+        return failed_group(query.topics, code);
+    }
     *remaining_bytes = remaining_bytes.saturating_sub(estimate_response_bytes(&topics));
     if *remaining_bytes == 0 {
         return failed_group(query.topics, ErrorCode::InvalidRequest);

@@ -100,8 +100,8 @@ fn retention_waits_for_groups_up_to_the_limit() {
     // A share group counts too, and the slowest group decides. It starts with the held records, and not at the end.
     let both = "--set retention.hold.groups=billing,g --delete retention.hold.bytes";
     tiered.alter("jobs", both);
-    // The limit has overtaken the committed offset, so the consumer's own setting decides.
-    consume(&tools, "jobs", 2_000, "earliest");
+    // The limit has overtaken the committed offset, and the group continues at the log start.
+    consume(&tools, "jobs", 2_000, "latest");
     wait_for_start(&tiered, "jobs", 2_000);
     let described = tiered.operator().run("topic describe jobs").stdout;
     let slowest_first =

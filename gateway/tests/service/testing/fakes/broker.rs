@@ -55,6 +55,8 @@ pub struct BrokerState {
     pub records: Mutex<HashMap<u64, Bytes>>,
     /// By Raft group. Others have `HIGH_WATERMARK`. The last stable offset is one less.
     pub high_watermarks: Mutex<HashMap<u64, i64>>,
+    /// The earliest offset of all logs. `None`: they are empty.
+    pub log_start: Mutex<Option<i64>>,
     /// The high watermarks that the fetch session has last reported.
     reported: Mutex<HashMap<u64, i64>>,
     pub fetches: Mutex<Vec<v1::FetchStart>>,

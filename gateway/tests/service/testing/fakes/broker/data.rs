@@ -289,10 +289,11 @@ impl v1::data_server::Data for BrokerService {
     ) -> RpcResult<v1::ListOffsetsResponse> {
         let partitions = request.into_inner().partitions.into_iter().map(|p| {
             let (error, leader) = self.leadership(p.raft_group_id);
+            let start = self.state.log_start.lock().filter(|_| p.timestamp == -2);
             v1::PartitionListOffsetsResult {
                 raft_group_id: p.raft_group_id,
                 error: error.into(),
-                offset: 100 + i64::from(self.broker_id),
+                offset: start.unwrap_or(100 + i64::from(self.broker_id)),
                 timestamp: -1,
                 leader_epoch: 3,
                 leader,
