@@ -9,8 +9,11 @@ mod checksums;
 mod cloud;
 mod conditions;
 mod folder;
+mod lifecycle;
 #[cfg(any(test, feature = "testing"))]
 pub mod memory;
+#[cfg(test)]
+mod prepared_server;
 mod s3;
 mod transfer;
 
@@ -77,6 +80,7 @@ struct BucketInner {
     checksum: OnceCell<UploadChecksum>,
     /// Set after the probe of conditional writes.
     etag_form: OnceCell<EtagForm>,
+    has_passed_lifecycle_probe: AtomicBool,
     was_last_part_quick: AtomicBool,
     /// Without one, as in a simulation, tasks run on the caller's runtime.
     runtime: Option<Runtime>,
@@ -130,6 +134,14 @@ trait BucketBackend: Send + Sync {
     /// Whether uploads get the checksum that a probe has chosen. Other servers ignore that argument.
     fn has_checksum_choice(&self) -> bool {
         false
+    }
+    /// Whether a write can fail because a lifecycle rule will delete the object.
+    fn announces_expiry(&self) -> bool {
+        false
+    }
+    /// Fails if the server shows a lifecycle rule that archives the objects whose keys begin with the argument.
+    fn check_archiving_rules(&self, _: String) -> PendingResponse<'_, ()> {
+        Box::pin(std::future::ready(Ok(())))
     }
     fn smallest_part_bytes(&self) -> usize {
         S3_PART_BYTES_MIN
@@ -202,7 +214,7 @@ impl Bucket {
                 Arc::new(s3::S3Backend::new(config.clone(), bucket, prefix))
             }
             Some(BucketLocation::Cloud(bucket)) => {
-                Arc::new(cloud::CloudBackend::new(bucket, config.endpoint.clone()))
+                Arc::new(cloud::CloudBackend::new(bucket, config.clone()))
             }
         };
         let runtime = Builder::new_multi_thread()
@@ -233,6 +245,7 @@ impl Bucket {
             level,
             checksum: OnceCell::new(),
             etag_form: OnceCell::new(),
+            has_passed_lifecycle_probe: AtomicBool::new(false),
             was_last_part_quick: AtomicBool::new(false),
             runtime,
         }))
@@ -354,6 +367,7 @@ impl Bucket {
     }
 
     pub async fn begin_multipart(&self, key: &str) -> Result<MultipartUploadId> {
+        self.check_lifecycle(key).await?;
         self.begin_multipart_with_checksum(key, self.upload_checksum().await?)
             .await
     }
@@ -398,7 +412,7 @@ impl Bucket {
             .request_with_retries("put", size_bytes, call!(complete_multipart(upload, parts)))
             .await;
         // An earlier attempt whose response was lost has ended the upload.
-        if completed.is_err()
+        if !matches!(completed, Ok(()) | Err(TierError::Unfit(_)))
             && self
                 .get_range(key, size_bytes - 1..size_bytes)
                 .await
@@ -448,6 +462,16 @@ impl Bucket {
     }
 
     async fn try_put(&self, key: &str, bytes: Bytes, condition: PutCondition) -> Result<String> {
+        self.check_lifecycle(key).await?;
+        self.put_with_chosen_checksum(key, bytes, condition).await
+    }
+
+    async fn put_with_chosen_checksum(
+        &self,
+        key: &str,
+        bytes: Bytes,
+        condition: PutCondition,
+    ) -> Result<String> {
         let has_records = key.ends_with(SEGMENT_SUFFIX) || key.ends_with(INDEX_SUFFIX);
         let checksum = match self.upload_checksum().await {
             // Retention, restores and the controllers' backups go on with what an earlier release has uploaded.
@@ -535,6 +559,12 @@ impl Bucket {
             }
         };
         let ended = AbortOnDropHandle::new(self.spawn(attempts)).await;
+        if let Ok(Err(TierError::Unfit(_))) = ended {
+            // A lifecycle rule has been added since the probe.
+            self.0
+                .has_passed_lifecycle_probe
+                .store(false, Ordering::Relaxed);
+        }
         ended.unwrap_or_else(|error| Err(TierError::unavailable(error.to_string())))
     }
 }

@@ -22,7 +22,7 @@ settings! {
         encryption: Option<String> = None;
         /// The key for `aws:kms` and `aws:kms:dsse`.
         kms_key_id: Option<String> = None;
-        /// Write to an S3 bucket although a lifecycle rule will delete the objects, with records that are still needed.
+        /// Upload records although a lifecycle rule will delete or archive them, even while they are still needed.
         allow_expiring_objects: bool = false;
         /// A request is repeated if it takes longer than this, plus a second for each megabyte. For a download, the
         /// time starts again whenever it makes progress.

@@ -21,14 +21,16 @@ use object_store::{GetOptions, GetRange, ObjectStore, PutMode, UpdateVersion};
 use tokio::sync::{Notify, OnceCell};
 
 use self::failure::to_tier_error;
+use self::transport::AnnouncedExpiry;
+use super::lifecycle::{DELETING_RULE, must_not_expire};
 use super::transfer::DownloadBuffer;
 use super::{
     BucketBackend, BucketObject, ListingPage, MultipartUploadId, PendingResponse, PutCondition,
     Result, UploadChecksum, UploadedPart,
 };
-use crate::TierError;
 use crate::config::{CloudBucket, CloudPlatform};
 use crate::object::ListedObject;
+use crate::{BucketConfig, TierError};
 
 /// Keys in a page of a listing, as on S3.
 const PAGE_KEYS: usize = 1_000;
@@ -39,19 +41,19 @@ impl<T: ObjectStore + MultipartStore + PaginatedListStore> CloudStore for T {}
 
 pub struct CloudBackend {
     bucket: CloudBucket,
-    endpoint: Option<String>,
+    config: BucketConfig,
     /// The environment, which names the identity.
     env_variables: Vec<(String, String)>,
     store: OnceCell<Box<dyn CloudStore>>,
 }
 
 impl CloudBackend {
-    pub fn new(bucket: CloudBucket, endpoint: Option<String>) -> CloudBackend {
+    pub fn new(bucket: CloudBucket, config: BucketConfig) -> CloudBackend {
         let variables = std::env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
         CloudBackend {
             bucket,
-            endpoint,
+            config,
             env_variables: variables.collect(),
             store: OnceCell::new(),
         }
@@ -82,6 +84,25 @@ impl CloudBackend {
         })
     }
 
+    /// Google announces an expiry in the response to a read, so this follows each write of records.
+    async fn check_expiration(&self, key: &str) -> Result<()> {
+        if !self.announces_expiry() || !must_not_expire(&self.config, key) {
+            return Ok(());
+        }
+        let (store, path) = (self.store().await?, self.path(key)?);
+        let options = GetOptions {
+            range: Some(GetRange::Bounded(0..1)),
+            ..GetOptions::default()
+        };
+        let failed = |error: object_store::Error| to_tier_error(key, &error);
+        let response = store.get_opts(&path, options).await.map_err(failed)?;
+        if response.extensions.get::<AnnouncedExpiry>().is_some() {
+            return Err(DELETING_RULE);
+        }
+        // The connection can be used again only after the body.
+        response.bytes().await.map(drop).map_err(failed)
+    }
+
     async fn list_page(
         &self,
         prefix: &str,
@@ -105,6 +126,11 @@ impl CloudBackend {
 }
 
 impl BucketBackend for CloudBackend {
+    /// Azure shows its rules only in the management API, for which the services have no rights.
+    fn announces_expiry(&self) -> bool {
+        self.bucket.platform == CloudPlatform::Google
+    }
+
     fn get(
         &self,
         key: String,
@@ -156,6 +182,7 @@ impl BucketBackend for CloudBackend {
                 .put_opts(&path, bytes.into(), mode.into())
                 .await
                 .map_err(|error| to_tier_error(&key, &error))?;
+            self.check_expiration(&key).await?;
             self.object_version(response.e_tag, response.version)
         })
     }
@@ -266,8 +293,8 @@ impl BucketBackend for CloudBackend {
             store
                 .complete_multipart(&path, &upload.id, parts)
                 .await
-                .map(drop)
-                .map_err(|error| to_tier_error(&upload.key, &error))
+                .map_err(|error| to_tier_error(&upload.key, &error))?;
+            self.check_expiration(&upload.key).await
         })
     }
 

@@ -51,7 +51,8 @@ impl Bucket {
     /// Probes each property of the server that data depends on, unless that has succeeded before.
     pub async fn probe_server(&self) -> Result<()> {
         self.upload_checksum().await?;
-        self.etag_form().await.map(drop)
+        self.etag_form().await?;
+        self.probe_lifecycle(crate::layout::TOPICS_PREFIX).await
     }
 
     /// A server that ignores conditions reports success, so only a probe can detect it.

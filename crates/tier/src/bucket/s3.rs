@@ -3,6 +3,9 @@
 //! Invariant: bodies are in memory and carry their checksum as a header, of the kind that the server was seen to check.
 //! The SDK's default, a trailer, is refused by many servers.
 
+#[cfg(test)]
+mod s3_test;
+
 use std::error::Error;
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,8 +22,8 @@ use aws_sdk_s3::config::{
 use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
 use aws_sdk_s3::primitives::DateTime;
 use aws_sdk_s3::types::{
-    ChecksumAlgorithm, CompletedMultipartUpload, CompletedPart, Delete, ObjectIdentifier,
-    ServerSideEncryption,
+    ChecksumAlgorithm, CompletedMultipartUpload, CompletedPart, Delete, ExpirationStatus,
+    LifecycleRule, ObjectIdentifier, ServerSideEncryption, TransitionStorageClass,
 };
 use aws_smithy_http_client::proxy::ProxyConfig;
 use aws_smithy_http_client::tls::{Provider, rustls_provider::CryptoMode};
@@ -30,6 +33,7 @@ use md5::{Digest as _, Md5};
 use tokio::sync::{Notify, OnceCell};
 
 use super::checksums::ChecksumKind;
+use super::lifecycle::{ARCHIVING_RULE, DELETING_RULE, archived_object_error, must_not_expire};
 use super::transfer::{CONNECTION_IDLE_MAX, DownloadBuffer, crc32c_header_value, error_chain_text};
 use super::{
     BucketBackend, BucketObject, ListingPage, MultipartUploadId, PendingResponse, PutCondition,
@@ -71,16 +75,15 @@ impl S3Backend {
         self.config.encryption.as_deref().map(Into::into)
     }
 
-    /// The response to a write names the lifecycle rule that will delete the object, so no disk may give up its records
-    /// for it. This needs no right to read the rules, and also finds one that is added later. The object exists all the
-    /// same, as after a lost response.
-    fn check_expiration(&self, expiration: Option<&str>) -> Result<(), TierError> {
-        if expiration.is_none_or(str::is_empty) || self.config.allow_expiring_objects {
-            return Ok(());
+    /// The response to a write names the lifecycle rule that will delete the object. This needs no right to read the
+    /// rules, and also finds one that is added later. The object exists all the same, as after a lost response.
+    fn check_expiration(&self, key: &str, expiration: Option<&str>) -> Result<(), TierError> {
+        // Amazon's directory buckets send `NotImplemented` for every object.
+        let expires = !matches!(expiration, None | Some("" | "NotImplemented"));
+        match expires && must_not_expire(&self.config, key) {
+            true => Err(DELETING_RULE),
+            false => Ok(()),
         }
-        Err(TierError::Unfit(
-            "deletes objects by a lifecycle rule: remove that rule, or set bucket.allow-expiring-objects",
-        ))
     }
 }
 
@@ -122,6 +125,31 @@ async fn connect(config: &BucketConfig) -> Client {
 impl BucketBackend for S3Backend {
     fn has_checksum_choice(&self) -> bool {
         true
+    }
+
+    fn announces_expiry(&self) -> bool {
+        true
+    }
+
+    fn check_archiving_rules(&self, prefix: String) -> PendingResponse<'_, ()> {
+        Box::pin(async move {
+            let request = self.client().await.get_bucket_lifecycle_configuration();
+            let response = request.bucket(&self.bucket).send().await;
+            let full = self.full_key(&prefix);
+            match response.map_err(|error| to_tier_error(&prefix, &error)) {
+                Ok(found) if found.rules().iter().any(|rule| archives(rule, &full)) => {
+                    Err(ARCHIVING_RULE)
+                }
+                Err(
+                    error @ TierError::Unavailable {
+                        status: None | Some(429 | 503),
+                        ..
+                    },
+                ) => Err(error),
+                // The bucket has no rules, the right to read them is missing, or the server lacks this request.
+                _ => Ok(()),
+            }
+        })
     }
 
     fn get(
@@ -188,7 +216,7 @@ impl BucketBackend for S3Backend {
                 .body(bytes.into());
             let response = request.customize().disable_payload_signing().send().await;
             let response = response.map_err(|error| to_upload_error(&key, &error, checksum))?;
-            self.check_expiration(response.expiration())?;
+            self.check_expiration(&key, response.expiration())?;
             Ok(response.e_tag.unwrap_or_default())
         })
     }
@@ -382,7 +410,7 @@ impl BucketBackend for S3Backend {
                 .send()
                 .await;
             let response = response.map_err(|error| to_tier_error(&upload.key, &error))?;
-            self.check_expiration(response.expiration())
+            self.check_expiration(&upload.key, response.expiration())
         })
     }
 
@@ -432,6 +460,36 @@ impl BucketBackend for S3Backend {
                 .collect())
         })
     }
+}
+
+/// Whether the rule moves the object to a class that cannot be read at once. No object of ours has a tag.
+fn archives(rule: &LifecycleRule, full_key: &str) -> bool {
+    let filter = rule.filter();
+    let combined = filter.and_then(|filter| filter.and());
+    #[expect(
+        deprecated,
+        reason = "S3 returns old rules in the form in which they were set"
+    )]
+    let prefixes = [
+        rule.prefix(),
+        filter.and_then(|filter| filter.prefix()),
+        combined.and_then(|combined| combined.prefix()),
+    ];
+    let needs_tag = filter.is_some_and(|filter| filter.tag().is_some())
+        || combined.is_some_and(|combined| !combined.tags().is_empty());
+    let has_archive_class = rule.transitions().iter().any(|transition| {
+        matches!(
+            transition.storage_class(),
+            Some(TransitionStorageClass::Glacier | TransitionStorageClass::DeepArchive)
+        )
+    });
+    *rule.status() == ExpirationStatus::Enabled
+        && has_archive_class
+        && !needs_tag
+        && prefixes
+            .into_iter()
+            .flatten()
+            .all(|prefix| full_key.starts_with(prefix))
 }
 
 fn to_millis(time: Option<DateTime>) -> Option<i64> {
@@ -491,6 +549,7 @@ fn to_tier_error<E: ProvideErrorMetadata + Error + 'static>(
     );
     match (status, code) {
         (_, "NoSuchKey" | "NoSuchUpload") => TierError::Missing(key.to_owned()),
+        (_, "InvalidObjectState") => archived_object_error(key),
         (412, _) => TierError::Replaced(key.to_owned()),
         (416, _) => TierError::damaged(key, "it is shorter than when it was written"),
         (501, _) => TierError::Refused(why),
@@ -507,32 +566,5 @@ fn to_tier_error<E: ProvideErrorMetadata + Error + 'static>(
             }
             TierError::Refused(why)
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_object_that_will_expire_needs_the_setting() {
-        let rule = Some(r#"expiry-date="Fri, 01 Jan 2100 00:00:00 GMT", rule-id="old""#);
-        let check = |config: BucketConfig, expiration: Option<&str>| {
-            S3Backend::new(config, "records".to_owned(), String::new()).check_expiration(expiration)
-        };
-        assert_eq!(check(BucketConfig::default(), None), Ok(()));
-        assert_eq!(check(BucketConfig::default(), Some("")), Ok(()));
-        let refusal = check(BucketConfig::default(), rule)
-            .unwrap_err()
-            .to_string();
-        assert!(
-            refusal.contains("bucket.allow-expiring-objects"),
-            "{refusal}"
-        );
-        let allowing = BucketConfig {
-            allow_expiring_objects: true,
-            ..BucketConfig::default()
-        };
-        assert_eq!(check(allowing, rule), Ok(()));
     }
 }

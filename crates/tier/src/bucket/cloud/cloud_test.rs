@@ -1,49 +1,9 @@
 //! What is sent to Google and Azure, and what their responses mean. A listener on loopback gives prepared responses.
 //! `make test-buckets` runs the tier against emulators.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpListener;
-use std::sync::mpsc::{Receiver, channel};
-
 use super::*;
-use crate::{Bucket, BucketConfig};
-
-/// In a prepared response, it stands for the random name of the probe that the request names.
-const PROBE_NAME: &str = "the-probe-s-name";
-
-/// Responds to one request with each of these. Returns its URL, and the requests in lower case.
-fn serve(responses: Vec<String>) -> (String, Receiver<String>) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    let (sender, requests) = channel();
-    std::thread::spawn(move || {
-        for response in responses {
-            let mut client = BufReader::new(listener.accept().unwrap().0);
-            let mut head = String::new();
-            while client.read_line(&mut head).unwrap() > 2 {}
-            let length = head
-                .lines()
-                .find_map(|line| line.strip_prefix("content-length: "));
-            let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
-            client.read_exact(&mut body).unwrap();
-            head.push_str(&String::from_utf8_lossy(&body));
-            sender.send(head.to_lowercase()).unwrap();
-            let probe = head
-                .split_once("probes%2F")
-                .map(|(_, rest)| &rest[..PROBE_NAME.len()]);
-            let response = response.replace(PROBE_NAME, probe.unwrap_or(PROBE_NAME));
-            client.get_mut().write_all(response.as_bytes()).unwrap();
-        }
-    });
-    (url, requests)
-}
-
-fn http_response(status: u16, body: &str) -> String {
-    let headers = "connection: close\r\netag: \"e\"\r\nx-goog-generation: 8\r\n\
-                   last-modified: Thu, 01 Jan 2026 00:00:00 GMT";
-    let length = body.len();
-    format!("HTTP/1.1 {status} X\r\n{headers}\r\ncontent-length: {length}\r\n\r\n{body}")
-}
+use crate::Bucket;
+use crate::bucket::prepared_server::{PROBE_NAME, http_response, serve, with_header};
 
 fn cloud(platform: CloudPlatform, url: &str, variables: &[(&str, &str)]) -> CloudBackend {
     let variables = variables
@@ -55,7 +15,10 @@ fn cloud(platform: CloudPlatform, url: &str, variables: &[(&str, &str)]) -> Clou
             name: "b".to_owned(),
             prefix: "p/".to_owned(),
         },
-        endpoint: Some(url.to_owned()),
+        config: BucketConfig {
+            endpoint: Some(url.to_owned()),
+            ..BucketConfig::default()
+        },
         env_variables: variables.collect(),
         store: OnceCell::new(),
     }
@@ -145,6 +108,7 @@ async fn errors_name_their_cause_and_no_secret() {
         (412, "PreconditionFailed", "has replaced object k"),
         (412, "ConditionNotMet", "has replaced object k"),
         (409, "BlobAlreadyExists", "has replaced object k"),
+        (409, "BlobArchived", "object k is archived"),
         (412, "LeaseIdMissing", "request: 412 LeaseIdMissing"),
         (429, "SlowDown", "unavailable: 429 SlowDown"),
         (503, "ServerBusy", "unavailable: 503 ServerBusy"),
@@ -163,6 +127,38 @@ async fn errors_name_their_cause_and_no_secret() {
             error.contains(cause) && !error.contains("s3cret"),
             "{cause}: {error}"
         );
+    }
+}
+
+#[tokio::test]
+async fn a_rule_that_google_announces_stops_only_the_writes_of_records() {
+    let stored = || http_response(200, "");
+    let lasting = with_header(&http_response(206, "x"), "content-range: bytes 0-0/1");
+    let expiring = with_header(&lasting, "x-goog-expiration: Fri, 01 Jan 2100 00:00:00 GMT");
+    let probe = |read: &String| vec![stored(), read.clone(), deleted("<response-b+0>", 204)];
+    let responses = [
+        probe(&expiring),
+        vec![stored()],
+        probe(&lasting),
+        vec![stored(), lasting, stored(), expiring],
+    ];
+    let (url, _requests) = serve(responses.concat());
+    let google = cloud(CloudPlatform::Google, &url, &[("GOOGLE_BEARER_TOKEN", "t")]);
+    let config = google.config.clone();
+    let bucket = Bucket::new(
+        Arc::new(google),
+        &config,
+        Default::default(),
+        Default::default(),
+        None,
+    );
+    for (key, expected) in [
+        ("1.log", Err(DELETING_RULE)),
+        ("manifest.json", Ok(())),
+        ("1.log", Ok(())),
+        ("1.index.json", Err(DELETING_RULE)),
+    ] {
+        assert_eq!(bucket.put(key, "x".into()).await, expected, "{key}");
     }
 }
 

@@ -70,7 +70,7 @@ impl CloudBackend {
     }
 
     fn endpoint_or_default(&self, default: &str) -> String {
-        let endpoint = self.endpoint.as_deref().unwrap_or(default);
+        let endpoint = self.config.endpoint.as_deref().unwrap_or(default);
         endpoint.trim_end_matches('/').to_owned()
     }
 }

@@ -5,6 +5,7 @@ use std::error::Error;
 use object_store::RetryError;
 
 use crate::TierError;
+use crate::bucket::lifecycle::archived_object_error;
 
 /// A proxy may respond with a whole page.
 const MESSAGE_MAX_CHARS: usize = 600;
@@ -38,6 +39,7 @@ pub fn to_tier_error(key: &str, error: &object_store::Error) -> TierError {
         (412, "PreconditionFailed" | "ConditionNotMet") | (409, "BlobAlreadyExists") => {
             TierError::Replaced(key.to_owned())
         }
+        (409, "BlobArchived") => archived_object_error(key),
         (416, _) => TierError::damaged(key, "it is shorter than when it was written"),
         (501, _) => TierError::Refused(why),
         (408 | 429 | 500.., _) | (_, "BadDigest" | "RequestTimeout") => {

@@ -28,6 +28,11 @@ const IDENTITY_HEADERS: [&str; 2] = ["metadata-flavor", "metadata"];
 const NO_IDENTITY: &str =
     "the environment has no credentials, and the machine's identity service does not answer";
 
+/// Marks a response in which Google announces that a lifecycle rule will delete the object. The library passes on a
+/// response's extensions, but not that header.
+#[derive(Debug, Clone, Copy)]
+pub struct AnnouncedExpiry;
+
 #[derive(Debug, Clone)]
 pub struct CloudHttpTransport {
     /// Honours `HTTPS_PROXY`.
@@ -85,7 +90,7 @@ impl HttpService for CloudHttpTransport {
         };
         let request = reqwest::Request::try_from(http::Request::from_parts(head, body))
             .map_err(to_http_error)?;
-        let response: http::Response<reqwest::Body> = match client.execute(request).await {
+        let mut response: http::Response<reqwest::Body> = match client.execute(request).await {
             Ok(response) => response.into(),
             Err(error) if is_for_identity => {
                 let why = error_chain_text(&error.without_url());
@@ -93,6 +98,9 @@ impl HttpService for CloudHttpTransport {
             }
             Err(error) => return Err(to_http_error(error)),
         };
+        if response.headers().contains_key("x-goog-expiration") {
+            response.extensions_mut().insert(AnnouncedExpiry);
+        }
         Ok(response.map(|body| HttpResponseBody::new(body.map_err(to_http_error))))
     }
 }
