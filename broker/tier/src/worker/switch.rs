@@ -1,7 +1,8 @@
 //! Turns a partition's tier on and off, and deletes its objects after that.
 //!
-//! Invariant: records are discarded only with `remote.log.delete.on.disable`, and only those that are past the local
-//! retention and on no replica's disk. Any other object is deleted only when every replica has its records.
+//! Invariant: records are discarded only with `remote.log.delete.on.disable` and the policy `delete`, and only those
+//! that are past the local retention and on no replica's disk. Any other object is deleted only when every replica has
+//! its records.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::BrokerId;
 use chronik_types::offset::Offset;
 use chronik_types::topic_config::tier::{TopicTierConfig, is_backed_up};
-use chronik_types::topic_config::{RETENTION_HOLD_GROUPS, effective_value};
+use chronik_types::topic_config::{RETENTION_HOLD_GROUPS, effective_value, has_cleanup_policy};
 use tokio::time::timeout;
 use tracing::info;
 
@@ -46,8 +47,11 @@ pub async fn commit_configured_state(
         return Ok(before);
     }
     if state.is_closed && !before.is_closed && before.has_records() {
-        // The objects of a held topic stay and are served, until its retention deletes them.
-        if effective_value(&topic.configs, RETENTION_HOLD_GROUPS).is_empty() {
+        // Without a tier, a topic that is held or has no retention would still have these records. So its objects stay.
+        let configs = image.configs_with_defaults(topic, Some(tier.broker_id));
+        if has_cleanup_policy(&configs, "delete")
+            && effective_value(&configs, RETENTION_HOLD_GROUPS).is_empty()
+        {
             delete_bucket_only_records(pass, tier, pass.expected_manifest(image, topic, before))
                 .await?;
         }

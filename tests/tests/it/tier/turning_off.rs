@@ -62,16 +62,24 @@ fn records_stay_that_a_new_replica_has_never_copied() {
         tiered.replace_disk(broker, "kept");
     }
     let leader = tiered.wait_for_preferred_leader("kept");
+    let assert_kept_again = |times: usize, end| {
+        wait_for("the tier to be off again", DEADLINE, || {
+            let log = tiered.cluster.log(&leader);
+            let count = log.matches("the tier is off").count();
+            holds(count >= times, count)
+        });
+        assert_eq!(read(&tiered.cluster, "kept"), Vec::from_iter(0..end));
+    };
     turn_off(&tiered, "");
-    wait_for("the tier to be off again", DEADLINE, || {
-        let count = tiered
-            .cluster
-            .log(&leader)
-            .matches("the tier is off")
-            .count();
-        holds(count >= 2, count)
-    });
-    assert_eq!(read(&tiered.cluster, "kept"), Vec::from_iter(0..4_010));
+    assert_kept_again(2, 4_010);
+
+    // They are past the local retention too, but the topic deletes nothing, like a mirror's paused copy.
+    tiered.alter("kept", "--set remote.storage.enable=true");
+    write(&tiered.cluster, "kept", 4_010, 10);
+    wait_for_upload(&tiered, "kept", 4_020);
+    turn_off(&tiered, " --set cleanup.policy= --set local.retention.ms=1");
+    assert_kept_again(3, 4_020);
+    tiered.alter("kept", "--delete cleanup.policy");
 
     // No config shows any more that the topic needs the bucket.
     tiered.alter("kept", "--delete remote.log.delete.on.disable");
@@ -83,7 +91,7 @@ fn records_stay_that_a_new_replica_has_never_copied() {
         )
     });
 
-    delete_records(&tiered, "kept", 4_010);
+    delete_records(&tiered, "kept", 4_020);
     wait_for("all segments to be deleted", DEADLINE, || {
         let keys = tiered.segments("kept");
         holds(keys.is_empty(), keys.join(", "))
