@@ -36,32 +36,43 @@ pub fn check_configs(
 }
 
 /// Like `check_configs`, for a topic that exists. A refusal to turn the tier off names the offsets that it could
-/// delete.
+/// delete. While only the bucket has some records, the configs must show that, or a recovery would ignore them.
 pub(crate) async fn check_config_change(
     controller: &ControllerHandle,
     image: &ClusterImage,
     topic: &Topic,
     next: &ConfigValues,
 ) -> Result<(), AdminRefusal> {
-    let config = controller.config();
-    let Err(mut refused) = check_configs(config, &topic.name, &topic.configs, next) else {
-        return Ok(());
-    };
-    if TopicTierConfig::new(&topic.configs).is_enabled {
-        refused.message += &format!(
-            "; {}",
-            describe_cold_offsets(controller, image, topic).await
-        );
+    let (config, before) = (controller.config(), TopicTierConfig::new(&topic.configs));
+    if let Err(mut refused) = check_configs(config, &topic.name, &topic.configs, next) {
+        if before.is_enabled {
+            let cold = describe_cold_offsets(controller, image, topic).await;
+            refused.message += "; ";
+            refused.message += cold
+                .as_deref()
+                .unwrap_or("the leaders' disks have all records now");
+        }
+        return Err(refused);
     }
-    Err(refused)
+    let hides_objects = before.may_have_objects() && !TopicTierConfig::new(next).may_have_objects();
+    if hides_objects
+        && config.bucket.url.is_some()
+        && let Some(cold) = describe_cold_offsets(controller, image, topic).await
+    {
+        let why = format!(
+            "remote.log.delete.on.disable must stay true while only the bucket has some records: {cold}"
+        );
+        return Err(AdminRefusal::new(AdminError::InvalidConfig, why));
+    }
+    Ok(())
 }
 
-/// Describes the records that the leaders' disks do not have. Turning the tier off deletes no others.
+/// Describes the records that the leaders' disks do not have, if any. Turning the tier off deletes no others.
 async fn describe_cold_offsets(
     controller: &ControllerHandle,
     image: &ClusterImage,
     topic: &Topic,
-) -> String {
+) -> Option<String> {
     let partitions = Vec::from_iter(&topic.partitions);
     let (starts, local_starts) = tokio::join!(
         offsets_for_timestamp(controller, image, &partitions, LOG_START),
@@ -81,7 +92,7 @@ async fn describe_cold_offsets(
         }
     }));
     if ranges.is_empty() {
-        return "the leaders' disks have all records now".to_owned();
+        return None;
     }
     if ranges.len() > NAMED_PARTITIONS_MAX {
         let more = ranges.split_off(NAMED_PARTITIONS_MAX).len();
@@ -89,5 +100,5 @@ async fn describe_cold_offsets(
             "offsets of {more} more partitions (see `chronik tier status`)"
         ));
     }
-    format!("the leaders' disks lack {}", ranges.join(", "))
+    Some(format!("the leaders' disks lack {}", ranges.join(", ")))
 }

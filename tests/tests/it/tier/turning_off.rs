@@ -81,8 +81,12 @@ fn records_stay_that_a_new_replica_has_never_copied() {
     assert_kept_again(3, 4_020);
     tiered.alter("kept", "--delete cleanup.policy");
 
-    // No config shows any more that the topic needs the bucket.
-    tiered.alter("kept", "--delete remote.log.delete.on.disable");
+    // No other config shows that the topic needs the bucket.
+    let forget = "topic alter-config kept --delete remote.log.delete.on.disable --yes";
+    tiered.operator().assert_fails(
+        forget,
+        "must stay true while only the bucket has some records",
+    );
     wait_for("the status to show the objects", DEADLINE, || {
         let status = tiered.cluster.rest().get("/v1/tier")?;
         holds(
@@ -96,5 +100,6 @@ fn records_stay_that_a_new_replica_has_never_copied() {
         let keys = tiered.segments("kept");
         holds(keys.is_empty(), keys.join(", "))
     });
+    tiered.operator().chronik(forget);
     tiered.stop();
 }
