@@ -44,6 +44,16 @@ fn a_request_demands_only_the_offsets_that_the_plan_promises() {
 }
 
 #[test]
+fn a_request_names_the_topic_of_the_plan_by_its_id() {
+    let topic_id = Some("00000000-0000-0000-0000-000000000007".parse().unwrap());
+    let row = PlannedRecovery {
+        topic_id,
+        ..empty_partition("orders")
+    };
+    assert_eq!(accepted_loss(&row).topic_id, topic_id);
+}
+
+#[test]
 fn the_note_about_the_backup_hides_no_other_note() {
     let reset = PlannedRecovery {
         behind_bucket: true,

@@ -202,6 +202,13 @@ fn a_partition_continues_from_its_one_surviving_replica() {
     }
     start(&mut cluster, &BROKERS);
     wait_for_plan(&cluster, json!([["orders", "replica", 300]]));
+    let earlier = "00000000-0000-0000-0000-000000000007";
+    let stale = json!({"partitions": [{"topic": "orders", "topic_id": earlier, "partition": 0, "end_offset": 300}]});
+    let response = cluster
+        .rest()
+        .ask(Method::POST, "/v1/recovery/partitions", Some(&stale));
+    let refusal = response.expect("REST responds").body.to_string();
+    assert!(refusal.contains("deleted and created again"), "{refusal}");
     operator.assert_fails("partition recover --all", "--yes");
     operator.chronik("partition recover --all --yes");
     cluster.expect_metrics("broker", "chronik_broker_forced_recoveries_total = 1");

@@ -130,6 +130,7 @@ fn a_file_declares_a_cluster_and_an_export_gives_the_same_one() {
     what_a_run_cannot_mend_is_a_warning(&operator);
     assert_eq!(text(&operator, "export"), export);
     a_step_fails_if_its_state_has_changed_since_the_plan(&first, &operator);
+    a_step_spares_a_later_topic_of_the_same_name(&operator);
     only_an_entry_that_says_so_deletes(&operator);
     a_lower_default_comes_last_and_needs_a_yes(&operator);
     a_subject_keeps_its_own_settings_and_its_order(&first, &operator);
@@ -378,6 +379,33 @@ fn a_step_fails_if_its_state_has_changed_since_the_plan(cluster: &Cluster, opera
         after_the_plan(child, level)
     });
     assert!(errors.contains("but now there is \"FULL\""), "{errors}");
+}
+
+fn a_step_spares_a_later_topic_of_the_same_name(operator: &Operator) {
+    let (create, delete) = (
+        "topic create again --partitions 1",
+        "topic delete again --yes",
+    );
+    text(operator, create);
+    for entry in [
+        "configs.retention.ms = '1h'",
+        "partitions = 2",
+        "delete = true",
+    ] {
+        let file = format!("[topics.again]\n{entry}\n{}", many_acls());
+        let errors = failure_of(operator, "apply - --yes", &file, |child| {
+            after_the_plan(child, || {
+                text(operator, delete);
+                text(operator, create);
+            });
+        });
+        assert!(
+            errors.contains("made 0 of 2001 changes")
+                && errors.contains("deleted and created again"),
+            "{entry}: {errors}"
+        );
+    }
+    text(operator, delete);
 }
 
 fn an_interrupted_run_says_how_far_it_got(cluster: &Cluster, operator: &Operator) {
