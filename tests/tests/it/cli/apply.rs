@@ -387,10 +387,10 @@ fn a_step_spares_a_later_topic_of_the_same_name(operator: &Operator) {
         "topic delete again --yes",
     );
     text(operator, create);
-    for entry in [
-        "configs.retention.ms = '1h'",
-        "partitions = 2",
-        "delete = true",
+    for (entry, cause) in [
+        ("configs.retention.ms = '1h'", "deleted and created again"),
+        ("partitions = 2", "deleted and created again"),
+        ("delete = true", "no topic 'again' with the id"),
     ] {
         let file = format!("[topics.again]\n{entry}\n{}", many_acls());
         let errors = failure_of(operator, "apply - --yes", &file, |child| {
@@ -400,8 +400,7 @@ fn a_step_spares_a_later_topic_of_the_same_name(operator: &Operator) {
             });
         });
         assert!(
-            errors.contains("made 0 of 2001 changes")
-                && errors.contains("deleted and created again"),
+            errors.contains("made 0 of 2001 changes") && errors.contains(cause),
             "{entry}: {errors}"
         );
     }
