@@ -58,10 +58,20 @@ fn ordinary_patterns_have_automata_with_the_meaning_of_ecmascript() {
         (r"^[\pL ]{1,255}$", "Zoë", "Z0"),
         (r"^[[:alpha:]]+$", "abc", "a]"),
         (r"\Aa\z", "a", "Aaz"),
+        (r"(?-u:\B)", "aéaa", "aéa"),
         (r"(?i)^[a-c]\p{Greek}\u{41}$", "Bαa", "dαa"),
         (r"(?s)^.$", "\n", "ab"),
         (r"^(?<year>\d{4})-(?P<month>\d{1,2})(x)?$", "2027-1", "27-1"),
     ]);
+}
+
+#[test]
+fn an_automaton_does_not_copy_a_text() {
+    let (pattern, text) = (compiled(r"^[\p{L} ]+$"), "Zoë 東京 ".repeat(1000));
+    assert!(pattern.has_automaton() && chronik_fuzz::is_counted());
+    let allocation_count = chronik_fuzz::allocations();
+    assert_eq!(is_match(&pattern, &text), Ok(true));
+    assert_eq!(chronik_fuzz::allocations(), allocation_count);
 }
 
 #[test]

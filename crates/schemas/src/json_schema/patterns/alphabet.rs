@@ -3,7 +3,6 @@
 //!
 //! Invariant: ASCII stands for itself, so most texts need no replacing, and anchors keep their meaning.
 
-use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 
@@ -54,15 +53,11 @@ impl PatternAlphabet {
         Some(Self { starts, symbols })
     }
 
-    pub fn encode_text<'a>(&self, text: &'a str) -> Cow<'a, str> {
-        let symbol = |next: char| match next.is_ascii() {
+    pub fn encode_text(&self, text: &str) -> impl Iterator<Item = char> {
+        text.chars().map(|next| match next.is_ascii() {
             true => next,
             false => self.symbols[self.starts.partition_point(|at| *at <= u32::from(next)) - 1],
-        };
-        match text.is_ascii() {
-            true => Cow::Borrowed(text),
-            false => text.chars().map(symbol).collect(),
-        }
+        })
     }
 
     /// The result matches an encoded text if `pattern` matches the text.
@@ -72,7 +67,7 @@ impl PatternAlphabet {
         match pattern.kind() {
             HirKind::Literal(literal) => {
                 let text = String::from_utf8_lossy(&literal.0);
-                Hir::literal(self.encode_text(&text).as_bytes())
+                Hir::literal(String::from_iter(self.encode_text(&text)).into_bytes())
             }
             HirKind::Class(Class::Unicode(class)) => {
                 let intervals = (code_points(class).into_iter())

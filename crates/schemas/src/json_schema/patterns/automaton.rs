@@ -1,12 +1,12 @@
 //! Matches a pattern with deterministic automata, which read each byte of a text once, however wide the pattern is.
 //!
 //! Invariant: the memory of a schema's automata and the time to build them are bounded in sum, because a short pattern
-//! can need any number of states. A match changes nothing, so an automaton never grows.
+//! can need any number of states. A match changes nothing, and takes no memory.
 
 use regex_automata::Input;
 use regex_automata::dfa::{Automaton as _, StartKind, dense};
 use regex_automata::nfa::thompson::{self, WhichCaptures};
-use regex_syntax::hir::Hir;
+use regex_syntax::hir::{Dot, Hir, Look, Repetition};
 
 use super::alphabet::PatternAlphabet;
 use super::translation::translate_pattern;
@@ -42,14 +42,32 @@ impl PatternAutomaton {
     pub fn is_match(&self, text: &str, budget: &mut WorkBudget) -> EncodeResult<bool> {
         for condition in &self.conditions {
             budget.spend(1 + text.len() / BYTES_PER_STEP, 0)?;
-            let symbols = condition.alphabet.encode_text(text);
-            let found = (condition.dfa).try_search_fwd(&Input::new(&*symbols).earliest(true));
-            let found = found.expect("the automaton is unanchored, and quits at no byte");
-            if found.is_some() != condition.must_match {
+            if condition.is_found_in(text) != condition.must_match {
                 return Ok(false);
             }
         }
         Ok(true)
+    }
+}
+
+impl MatchCondition {
+    fn is_found_in(&self, text: &str) -> bool {
+        const CANNOT_FAIL: &str = "the automaton is unanchored, and quits at no byte";
+        let (dfa, input) = (&self.dfa, Input::new(text).earliest(true));
+        // ASCII stands for itself, and the library's search is faster than the loop below.
+        if text.is_ascii() {
+            return dfa.try_search_fwd(&input).expect(CANNOT_FAIL).is_some();
+        }
+        let mut state = dfa.start_state_forward(&input).expect(CANNOT_FAIL);
+        for symbol in self.alphabet.encode_text(text) {
+            for byte in symbol.encode_utf8(&mut [0; 4]).bytes() {
+                state = dfa.next_state(state, byte);
+                if dfa.is_match_state(state) || dfa.is_dead_state(state) {
+                    return dfa.is_match_state(state);
+                }
+            }
+        }
+        dfa.is_match_state(dfa.next_eoi_state(state))
     }
 }
 
@@ -61,7 +79,7 @@ impl AutomatonCompiler {
         for (text, must_match) in all {
             let translation = translate_pattern(&text);
             self.spend(translation.extra_bytes)?;
-            let pattern = translation.parse()?;
+            let pattern = starting_at_characters(translation.parse()?);
             let alphabet = PatternAlphabet::new(&pattern)?;
             conditions.push(MatchCondition {
                 dfa: self.build_dfa(&alphabet.encode_pattern(&pattern))?,
@@ -109,6 +127,24 @@ impl HeapSize for MatchCondition {
     fn heap_bytes(&self) -> usize {
         self.alphabet.heap_bytes() + self.dfa.memory_usage()
     }
+}
+
+/// An automaton tries a pattern at each byte, and Rust's `(?-u:\B)` also holds between the bytes of one character.
+fn starting_at_characters(pattern: Hir) -> Hir {
+    if !pattern
+        .properties()
+        .look_set()
+        .contains(Look::WordAsciiNegate)
+    {
+        return pattern;
+    }
+    let skipped = Hir::repetition(Repetition {
+        min: 0,
+        max: None,
+        greedy: false,
+        sub: Box::new(Hir::dot(Dot::AnyChar)),
+    });
+    Hir::concat(vec![Hir::look(Look::Start), skipped, pattern])
 }
 
 /// An automaton has no look-ahead. But one that follows the leading `^` is a condition of its own, and that is where
