@@ -53,7 +53,7 @@ pub use encode_error::EncodeError;
 pub use encoder::{SchemaDescription, SchemaEncoder};
 pub use error::DecodeError;
 use error::{Result, unusable_schema_error};
-pub use json_schema::JsonDefinition;
+pub use json_schema::{JsonDefinition, PATTERN_ENGINE_BYTES_MAX};
 pub use node::JsonNode;
 pub use protobuf::ProtobufDefinition;
 pub use registry::CachedRegistry;

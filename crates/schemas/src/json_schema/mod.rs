@@ -32,6 +32,7 @@ pub mod random_schemas_test;
 
 use chronik_types::topic_config::STRICT_PAYLOAD_VALIDATION;
 
+pub use self::patterns::PATTERN_ENGINE_BYTES_MAX;
 use self::rules::SubschemaGraph;
 pub use self::text::compact_text;
 use self::validate::{JsonValidationOptions, JsonValidator};

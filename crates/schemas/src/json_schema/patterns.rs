@@ -6,6 +6,7 @@
 mod alphabet;
 mod automaton;
 mod ecmascript;
+mod engines;
 mod example;
 mod length_limit;
 mod translation;
@@ -14,7 +15,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Once, OnceLock};
 
 use self::automaton::{AutomatonCompiler, PatternAutomaton};
-use self::ecmascript::{COMPILED_BYTES_MAX, EcmascriptPattern};
+use self::ecmascript::EcmascriptPattern;
+use self::engines::COMPILED_BYTES_MAX;
+pub use self::engines::PATTERN_ENGINE_BYTES_MAX;
 pub use self::length_limit::length_limit_warnings;
 use self::translation::translate_pattern;
 use crate::encode_error::{EncodeError, EncodeResult, WorkBudget, truncate_for_error};

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use chronik_gateway_core::feature::{RecordValidator, ValidationError};
 use chronik_records::codec::{self, DecompressionStrictness};
 use chronik_records::{BatchReadError, DecompressionLimit};
+use chronik_schemas::PATTERN_ENGINE_BYTES_MAX;
 use chronik_types::record_batch::{BatchHeader, CompressionType, HEADER_SIZE};
 use chronik_types::topic_config::{SubjectStrategy, TopicValidation};
 use futures::future::BoxFuture;
@@ -24,7 +25,7 @@ use records::{BatchSchemaCheck, BatchSchemaCheckResult};
 
 /// Ids in an uncompressed batch of this size are checked in less time than a change of threads takes.
 const INLINE_BYTES_MAX: usize = 2 << 20;
-/// Each may hold a decompressed batch and its window, which together take this share of the memory budget at most.
+/// The threads that validate take this share of the memory budget together.
 const BUDGET_PARTS: usize = 8;
 /// The share of the parsed schemas.
 const CACHE_BUDGET_PARTS: usize = 8;
@@ -49,17 +50,17 @@ struct BatchValidationJob {
 
 impl SchemaValidator {
     pub fn new(store: Arc<RegistryStore>) -> Self {
-        let usual = DecompressionLimit::USUAL;
-        let thread_bytes = usual.records_bytes as usize + usual.memory_bytes();
         let budget = store.gateway.memory_budget();
-        let affordable = budget.share_bytes(BUDGET_PARTS) / thread_bytes;
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         Self {
             store,
             definitions: Arc::new(ParsedSchemaCache::new(
                 budget.share_bytes(CACHE_BUDGET_PARTS),
             )),
-            threads: BlockingThreadLimit::new(affordable.clamp(1, cores)),
+            threads: BlockingThreadLimit::new(thread_count(
+                budget.share_bytes(BUDGET_PARTS),
+                cores,
+            )),
             large_batch_thread: BlockingThreadLimit::new(1),
         }
     }
@@ -183,9 +184,28 @@ impl BatchValidationJob {
     }
 }
 
+/// Each thread may hold a decompressed batch, its window, and an engine for patterns.
+fn thread_count(share_bytes: usize, core_count: usize) -> usize {
+    let usual = DecompressionLimit::USUAL;
+    let thread_bytes =
+        usual.records_bytes as usize + usual.memory_bytes() + PATTERN_ENGINE_BYTES_MAX;
+    (share_bytes / thread_bytes).clamp(1, core_count)
+}
+
 fn unreadable_batch_error(error: BatchReadError) -> ValidationError {
     ValidationError::Invalid {
         message: format!("the batch cannot be validated: {error}"),
         records: Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_thread_is_charged_its_batch_its_window_and_its_engine() {
+        let counts = [10, 43, 44, 1000].map(|share_mib| thread_count(share_mib << 20, 8));
+        assert_eq!(counts, [1, 1, 2, 8]);
     }
 }

@@ -3,20 +3,13 @@
 //!
 //! Invariant: a match pays for its work, and stops when its budget or the engine's memory is used up.
 
-use std::cell::{Cell, RefCell};
-use std::rc::Rc;
-
-use rquickjs::context::intrinsic::{RegExp, RegExpCompiler};
 use rquickjs::function::{Constructor, This};
-use rquickjs::{Context, Ctx, Function, Object, Runtime};
+use rquickjs::{Ctx, Function, Object};
 
+use super::engines::{ENGINES, RegExpEngine};
 use crate::encode_error::WorkBudget;
 use crate::heap_size::heap_size_of_fields;
 
-/// For the compiled patterns and the running match of one thread.
-const MEMORY_BYTES_MAX: usize = 48 << 20;
-/// The same for the patterns alone, which is also the limit for those of one schema.
-pub const COMPILED_BYTES_MAX: usize = 4 << 20;
 /// What any pattern takes, and what a class such as `\p{L}` adds.
 const PATTERN_BYTES: usize = 1 << 10;
 const UNICODE_CLASS_BYTES: usize = 8 << 10;
@@ -38,18 +31,6 @@ pub struct EcmascriptPattern {
 }
 
 heap_size_of_fields!(EcmascriptPattern { source; flags, run_length, has_back_reference });
-
-struct RegExpEngine {
-    /// Its global object has each compiled pattern under its flags and source.
-    context: Context,
-    compiled_bytes: Cell<usize>,
-    polls_left: Rc<Cell<usize>>,
-}
-
-thread_local! {
-    /// An engine cannot move between threads.
-    static ENGINE: RefCell<Option<RegExpEngine>> = const { RefCell::new(None) };
-}
 
 /// An estimate of the compiled pattern, and with that of the time to compile it.
 pub fn estimate_compiled_bytes(text: &str) -> usize {
@@ -88,10 +69,8 @@ impl EcmascriptPattern {
                 has_back_reference,
             });
         readings.find(|pattern| {
-            let compiles = |engine: &RegExpEngine| {
-                Ok((engine.context).with(|js| engine.get_or_compile(&js, pattern).is_ok()))
-            };
-            with_engine(compiles) == Some(true)
+            let compiled = ENGINES.run(|engine, js| pattern.get_or_compile(engine, js).map(drop));
+            compiled.is_some()
         })
     }
 
@@ -106,65 +85,33 @@ impl EcmascriptPattern {
         // The first poll is free, because the engine also polls now and then for all earlier calls.
         let paid_polls = budget.remaining_steps().checked_sub(first_steps)? / cost(JUMPS_PER_POLL);
         let mut unused_polls = paid_polls;
-        let found = with_engine(|engine| {
+        let found = ENGINES.run(|engine, js| {
+            let regexp = self.get_or_compile(engine, js)?;
+            let test: Function = regexp.get("test")?;
             // One more poll is the one that stops the match.
-            engine.polls_left.set(paid_polls + 1);
-            let found = engine.context.with(|js| {
-                let regexp = engine.get_or_compile(&js, self)?;
-                let test: Function = regexp.get("test")?;
-                test.call((This(regexp), text))
-            });
-            unused_polls = engine.polls_left.replace(usize::MAX).min(paid_polls);
+            engine.replace_polls_left(paid_polls + 1);
+            let found = test.call((This(regexp), text));
+            unused_polls = engine.replace_polls_left(usize::MAX).min(paid_polls);
             found
         });
         let steps = first_steps + (paid_polls - unused_polls) * cost(JUMPS_PER_POLL);
         budget.spend(steps, 0).ok()?;
         found
     }
-}
-
-/// After an error, or with too many patterns, the next call gets a new engine.
-fn with_engine<T>(work: impl FnOnce(&RegExpEngine) -> rquickjs::Result<T>) -> Option<T> {
-    let engine = ENGINE.take().or_else(|| RegExpEngine::new().ok())?;
-    let result = work(&engine).ok()?;
-    if engine.compiled_bytes.get() <= COMPILED_BYTES_MAX {
-        ENGINE.set(Some(engine));
-    }
-    Some(result)
-}
-
-impl RegExpEngine {
-    fn new() -> rquickjs::Result<RegExpEngine> {
-        let (runtime, polls_left) = (Runtime::new()?, Rc::new(Cell::new(usize::MAX)));
-        runtime.set_memory_limit(MEMORY_BYTES_MAX);
-        // It would measure from the depth of this call, and later ones come from any depth.
-        runtime.set_max_stack_size(0);
-        let counter = polls_left.clone();
-        runtime.set_interrupt_handler(Some(Box::new(move || {
-            let left = counter.get().checked_sub(1);
-            counter.set(left.unwrap_or(0));
-            left.is_none()
-        })));
-        Ok(RegExpEngine {
-            context: Context::custom::<(RegExpCompiler, RegExp)>(&runtime)?,
-            compiled_bytes: Cell::new(0),
-            polls_left,
-        })
-    }
 
     fn get_or_compile<'js>(
         &self,
+        engine: &RegExpEngine,
         js: &Ctx<'js>,
-        pattern: &EcmascriptPattern,
     ) -> rquickjs::Result<Object<'js>> {
-        let (globals, key) = (js.globals(), [pattern.flags, &pattern.source].join("/"));
+        let (globals, key) = (js.globals(), [self.flags, &self.source].join("/"));
         if let Some(compiled) = globals.get(&key)? {
             return Ok(compiled);
         }
         let constructor: Constructor = globals.get("RegExp")?;
-        let compiled: Object = constructor.construct((&*pattern.source, pattern.flags))?;
+        let compiled: Object = constructor.construct((&*self.source, self.flags))?;
         globals.set(key, compiled.clone())?;
-        (self.compiled_bytes).update(|bytes| bytes + estimate_compiled_bytes(&pattern.source));
+        engine.add_compiled_bytes(estimate_compiled_bytes(&self.source));
         Ok(compiled)
     }
 }
