@@ -50,6 +50,13 @@ pub(crate) struct RestClient {
     referral: Option<Arc<ClusterReferral>>,
 }
 
+/// A response with its whole body, and the URL of the server that sent it.
+struct ReceivedResponse {
+    base: String,
+    status: StatusCode,
+    bytes: Vec<u8>,
+}
+
 struct ClusterReferral {
     cluster_id: String,
     /// The URLs that have shown this id.
@@ -251,18 +258,13 @@ impl RestClient {
         body: &impl Serialize,
     ) -> Result<RestResponse<T>, RestError> {
         let body = to_json(body);
-        let (base, response) = self
-            .send_with_failover(Method::POST, path, Some(&body))
-            .await?;
-        let status = response.status();
-        let bytes = response.bytes().await;
-        let bytes = bytes.map_err(|error| outcome_unknown(&base, &error))?;
-        if let Ok(document) = serde_json::from_slice(&bytes)
+        let response = self.exchange(Method::POST, path, Some(&body)).await?;
+        if let Ok(document) = serde_json::from_slice(&response.bytes)
             && let Ok(results) = RestResponse::from_document(document)
         {
             return Ok(results);
         }
-        RestResponse::from_document(parse_response(&base, path, status, &bytes)?)
+        RestResponse::from_document(response.parse(path)?)
     }
 
     /// Requests a file. Returns the response before its body is read.
@@ -306,6 +308,16 @@ impl RestClient {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Value, RestError> {
+        self.exchange(method, path, body).await?.parse(path)
+    }
+
+    /// Sends a request, and reads the response. A 404 of another server is never taken for "absent".
+    async fn exchange(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<ReceivedResponse, RestError> {
         let (base, response) = self.send_with_failover(method, path, body).await?;
         let status = response.status();
         let bytes = response.bytes().await;
@@ -321,7 +333,11 @@ impl RestClient {
                 attempts: vec![attempt],
             });
         }
-        parse_response(&base, path, status, &bytes)
+        Ok(ReceivedResponse {
+            base,
+            status,
+            bytes: bytes.into(),
+        })
     }
 
     /// Tries one controller after the other until one processes the request. Returns its URL, and its response before
@@ -434,32 +450,30 @@ fn client_builder(
         .timeout(timeout))
 }
 
-fn parse_response(
-    base: &str,
-    path: &str,
-    status: StatusCode,
-    bytes: &[u8],
-) -> Result<Value, RestError> {
-    let foreign = |what: String| RestError::Refused {
-        status,
-        reason: format!("{} answers {what}", strip_url_credentials(base)),
-        advice: "; that is not Chronik's REST API, so check --rest-url or CHRONIK_REST_URL, and any proxy",
-    };
-    let denies = matches!(
-        status,
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::METHOD_NOT_ALLOWED
-    );
-    // The check of `Host` refuses with one line of text.
-    if denies && !has_problem_detail(bytes) && plain_text_reason(bytes).is_none() {
-        return Err(foreign(format!("'{}'", error_reason(status, bytes))));
+impl ReceivedResponse {
+    fn parse(&self, path: &str) -> Result<Value, RestError> {
+        let (base, status, bytes) = (&self.base, self.status, &self.bytes[..]);
+        let foreign = |what: String| RestError::Refused {
+            status,
+            reason: format!("{} answers {what}", strip_url_credentials(base)),
+            advice: "; that is not Chronik's REST API, so check --rest-url or CHRONIK_REST_URL, and any proxy",
+        };
+        let denies = matches!(
+            status,
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::METHOD_NOT_ALLOWED
+        );
+        // The check of `Host` refuses with one line of text.
+        if denies && !has_problem_detail(bytes) && plain_text_reason(bytes).is_none() {
+            return Err(foreign(format!("'{}'", error_reason(status, bytes))));
+        }
+        if !status.is_success() {
+            return Err(refusal_error(path, status, bytes));
+        }
+        if bytes.is_empty() {
+            return Ok(Value::Null);
+        }
+        serde_json::from_slice(bytes).map_err(|_| foreign("without JSON".to_owned()))
     }
-    if !status.is_success() {
-        return Err(refusal_error(path, status, bytes));
-    }
-    if bytes.is_empty() {
-        return Ok(Value::Null);
-    }
-    serde_json::from_slice(bytes).map_err(|_| foreign("without JSON".to_owned()))
 }
 
 pub(crate) fn to_json(value: &impl Serialize) -> Value {

@@ -174,5 +174,9 @@ async fn another_program_on_the_port_is_reported_with_its_address() {
             error.contains(&urls[0]) && error.contains("is not Chronik's"),
             "{error}"
         );
+        let of_change = client(&urls)
+            .post_for_results::<Vec<i32>>("/v1/topics", &json!({}))
+            .await;
+        assert_eq!(of_change.unwrap_err().to_string(), error);
     }
 }
