@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::configs::DesiredConfigs;
 use super::defaults::ApprovedLosses;
 use super::location::TomlLocation;
-use crate::rest::{RestClient, RestError, has_status, to_json};
+use crate::rest::{RestClient, RestError, to_json};
 use crate::schema::client::RegistryRestClient;
 use crate::signals::InterruptHandler;
 use crate::{output, progress};
@@ -162,10 +162,16 @@ pub async fn validate_rules<T: DeserializeOwned>(
     body: &impl Serialize,
 ) -> Result<Option<T>, RestError> {
     let checked = rest.send::<T>(method, path, body).await;
-    if has_status(&checked, StatusCode::UNPROCESSABLE_ENTITY) {
-        return Ok(None);
+    match checked {
+        Err(error) if lacks_validate_only(&error) => Ok(None),
+        checked => Ok(Some(checked?.body)),
     }
-    Ok(Some(checked?.body))
+}
+
+/// The previous release has no problem type for this. If it names another field, the change would fail too.
+fn lacks_validate_only(error: &RestError) -> bool {
+    matches!(error, RestError::Refused { status: StatusCode::UNPROCESSABLE_ENTITY, reason, .. }
+        if reason.starts_with(r#"the body has an unknown field "validate_only""#))
 }
 
 impl TargetCluster {
@@ -216,5 +222,28 @@ impl TargetCluster {
             (None, Some(body)) => self.rest.send(method, path, body).await?.body,
             (None, None) => self.rest.send_without_body(method, path).await?.body,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unknown_validate_only_counts_as_a_controller_that_cannot_check() {
+        let is_skipped = |reason: &str| {
+            lacks_validate_only(&RestError::Refused {
+                status: StatusCode::UNPROCESSABLE_ENTITY,
+                reason: reason.to_owned(),
+                advice: "",
+            })
+        };
+        let reasons = [
+            r#"the body has an unknown field "validate_only"; known fields are acls"#,
+            r#"the body has an unknown field "exact_names"; known fields are acls"#,
+            r#"the body has an unknown field "acl"; known fields are acls, exact_names, validate_only"#,
+            r#"acls[0] lacks the field "operation""#,
+        ];
+        assert_eq!(reasons.map(is_skipped), [true, false, false, false]);
     }
 }
