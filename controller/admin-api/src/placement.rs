@@ -1,5 +1,6 @@
 //! Routes for placement: partitions by state, moves of replicas, leader elections, rebalancing.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::Json;
@@ -228,10 +229,13 @@ pub async fn rebalance(
     let (mut moves, excluded_topic_count) = match body.moves {
         Some(moves) => {
             let moves = moves.into_iter().map(previewed_move);
-            let mut moves = moves.collect::<Result<Vec<_>, _>>()?;
+            let moves = moves.collect::<Result<Vec<_>, _>>()?;
             let image = fetch_latest_image(&api).await?;
-            moves.retain(|one| body.include_excluded || !copies_excluded_topic(&image, one));
-            (moves, 0)
+            let (moves, spared): (Vec<_>, Vec<_>) = moves
+                .into_iter()
+                .partition(|one| body.include_excluded || !copies_excluded_topic(&image, one));
+            let spared_topics = BTreeSet::from_iter(spared.into_iter().map(|one| one.topic));
+            (moves, spared_topics.len())
         }
         None => plan_moves(&api, body.include_excluded).await?,
     };

@@ -123,7 +123,10 @@ async fn a_rebalance_spares_excluded_topics_and_makes_only_the_moves_of_its_prev
         });
         let mut request = json!({"dry_run": false, "moves": Vec::from_iter(moves)});
         let spared = send(router, Method::POST, REBALANCE, request.clone()).await;
-        assert_eq!(spared["moves"], json!([]), "the topic is excluded");
+        assert_eq!(
+            spared,
+            json!({"executed": true, "moves": [], "excluded_topic_count": 1})
+        );
         request["include_excluded"] = json!(true);
         let done = send(router, Method::POST, REBALANCE, request.clone()).await;
         assert_eq!(done["moves"], preview["moves"]);
