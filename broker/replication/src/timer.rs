@@ -1,12 +1,16 @@
-//! A timer for code that is polled, which costs nothing while it is not set.
+//! A timer for code that is polled. It allocates nothing until it is first set, and is cheap to set again.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use tokio::time::{Instant, Sleep, sleep_until};
 
 #[derive(Default)]
-pub struct LazyTimer(Option<Pin<Box<Sleep>>>);
+pub struct LazyTimer {
+    sleep: Option<Pin<Box<Sleep>>>,
+    is_set: bool,
+}
 
 impl LazyTimer {
     /// Sets the timer to `deadline` unless it is set. It is no longer set once it has been ready.
@@ -15,11 +19,59 @@ impl LazyTimer {
         context: &mut Context<'_>,
         deadline: impl FnOnce() -> Instant,
     ) -> Poll<()> {
-        let sleep = self
-            .0
-            .get_or_insert_with(|| Box::pin(sleep_until(deadline())));
+        let sleep = match &mut self.sleep {
+            Some(sleep) if self.is_set => sleep,
+            Some(sleep) => {
+                sleep.as_mut().reset(deadline());
+                sleep
+            }
+            none @ None => none.insert(Box::pin(sleep_until(deadline()))),
+        };
+        self.is_set = true;
         ready!(sleep.as_mut().poll(context));
-        self.0 = None;
+        *self = LazyTimer::default();
         Poll::Ready(())
+    }
+
+    /// Unsets the timer, which may still wake its task once. It stays in the runtime's wheel, where a later deadline is
+    /// one atomic operation. A new entry there takes a lock, and often a system call.
+    pub fn clear(&mut self) {
+        self.is_set = false;
+    }
+
+    /// The output of `future`, or `None` at `deadline`.
+    pub async fn timeout_at<T>(
+        &mut self,
+        deadline: Instant,
+        mut future: Pin<&mut impl Future<Output = T>>,
+    ) -> Option<T> {
+        self.clear();
+        poll_fn(|context| match future.as_mut().poll(context) {
+            Poll::Ready(output) => Poll::Ready(Some(output)),
+            Poll::Pending => self.poll(context, || deadline).map(|()| None),
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::pin::pin;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_last_deadline_counts() {
+        let (mut timer, began) = (LazyTimer::default(), Instant::now());
+        let after = |seconds| began + Duration::from_secs(seconds);
+        for (cleared, last) in [(1, 2), (9, 3)] {
+            let yielding = pin!(tokio::task::yield_now());
+            assert_eq!(timer.timeout_at(after(cleared), yielding).await, Some(()));
+            let endless = pin!(pending::<()>());
+            assert_eq!(timer.timeout_at(after(last), endless).await, None);
+            assert_eq!(began.elapsed().as_secs(), last);
+        }
     }
 }

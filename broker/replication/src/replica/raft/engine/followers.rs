@@ -447,7 +447,7 @@ impl OpenSession {
         let is_small = |entry| batch_bytes(entry).is_some_and(|bytes| bytes <= SMALL_BYTES_MAX);
         self.is_after_small_entries = entries.iter().all(is_small);
         // These entries carry the commit index.
-        self.commit_timer = LazyTimer::default();
+        self.commit_timer.clear();
         Poll::Ready(Ok((entries, memory)))
     }
 
