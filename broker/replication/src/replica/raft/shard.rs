@@ -3,13 +3,14 @@
 //!
 //! Invariant: a replica that is woken gets a step after that. A turn takes replicas with control messages first, and at
 //! most `STEPS_MAX` of all. Its writes wake the WAL once, and its messages to one peer leave in one frame, because the
-//! connection's task runs after it on the same thread. The loop's task exists only while there is work.
+//! connection's task runs after it on the same thread. The loop's task ends with the last of its slots.
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
-use std::task::{Wake, Waker};
+use std::task::{Poll, Wake, Waker};
 use std::time::Duration;
 
 use chronik_storage::WriteBatch;
@@ -44,8 +45,20 @@ pub struct ShardLoop {
 struct RunQueues {
     control: VecDeque<Arc<ShardSlot>>,
     records: VecDeque<Arc<ShardSlot>>,
-    /// A task is running that empties the queues.
-    is_running: bool,
+    /// The loop's task, while it waits for work.
+    idle_task: Option<Waker>,
+}
+
+impl RunQueues {
+    fn is_empty(&self) -> bool {
+        self.control.is_empty() && self.records.is_empty()
+    }
+}
+
+impl Drop for RunQueues {
+    fn drop(&mut self) {
+        self.idle_task.iter().for_each(Waker::wake_by_ref);
+    }
 }
 
 /// One replica's handle in the loop, through which it is woken.
@@ -60,11 +73,14 @@ pub struct ShardSlot {
 impl ShardLoops {
     pub fn for_runtime(&self, runtime: &Handle) -> Arc<ShardLoop> {
         let new = || {
-            Arc::new(ShardLoop {
+            let shard = Arc::new(ShardLoop {
                 runtime: runtime.clone(),
                 queues: Mutex::default(),
                 created: Instant::now(),
-            })
+            });
+            // The loop bounds its turns itself. Tokio's budget would fail the polls of the later replicas in a turn.
+            runtime.spawn(unconstrained(ShardLoop::run(Arc::downgrade(&shard))));
+            shard
         };
         let mut loops = self.0.lock();
         loops.entry(runtime.id()).or_insert_with(new).clone()
@@ -72,52 +88,63 @@ impl ShardLoops {
 }
 
 impl ShardLoop {
-    fn push(self: &Arc<Self>, slot: Arc<ShardSlot>) {
+    fn push(&self, slot: Arc<ShardSlot>) {
         let mut queues = self.queues.lock();
         match slot.is_urgent.load(Ordering::Relaxed) {
             true => queues.control.push_back(slot),
             false => queues.records.push_back(slot),
         }
-        if !std::mem::replace(&mut queues.is_running, true) {
-            drop(queues);
-            // The loop bounds its turns itself. Tokio's budget would fail the polls of the later replicas in a turn.
-            self.runtime.spawn(unconstrained(self.clone().run()));
+        let idle_task = queues.idle_task.take();
+        drop(queues);
+        idle_task.into_iter().for_each(Waker::wake);
+    }
+
+    async fn run(shard: Weak<ShardLoop>) {
+        let mut turn = Vec::new();
+        while let Some(shard) = ShardLoop::wait_for_work(&shard).await {
+            while shard.step_woken_replicas(&mut turn) {
+                yield_now().await;
+            }
         }
     }
 
-    async fn run(self: Arc<Self>) {
-        self.step_woken_replicas();
-        while self.continue_or_go_idle() {
-            yield_now().await;
-            self.step_woken_replicas();
-        }
+    /// Returns `None` once the loop is dropped.
+    async fn wait_for_work(shard: &Weak<ShardLoop>) -> Option<Arc<ShardLoop>> {
+        poll_fn(|context| {
+            let shard = shard.upgrade();
+            if let Some(shard) = &shard
+                && let queues = &mut *shard.queues.lock()
+                && queues.is_empty()
+            {
+                queues.idle_task = Some(context.waker().clone());
+                return Poll::Pending;
+            }
+            Poll::Ready(shard)
+        })
+        .await
     }
 
-    /// Whether there is more work. If not, the next slot that is woken starts a new task.
-    fn continue_or_go_idle(&self) -> bool {
-        let mut queues = self.queues.lock();
-        queues.is_running = !queues.control.is_empty() || !queues.records.is_empty();
-        queues.is_running
-    }
-
-    fn step_woken_replicas(&self) {
-        let slots: Vec<Arc<ShardSlot>> = {
+    /// Runs one turn, with `turn` as its buffer. Returns whether there is more work.
+    fn step_woken_replicas(&self, turn: &mut Vec<Arc<ShardSlot>>) -> bool {
+        {
             let queues = &mut *self.queues.lock();
             // Records get a part of every turn, so that endless elections cannot starve them.
             let reserved = queues.records.len().min(STEPS_MAX / 4);
             let control = queues.control.len().min(STEPS_MAX - reserved);
             let records = queues.records.len().min(STEPS_MAX - control);
-            let control = queues.control.drain(..control);
-            control.chain(queues.records.drain(..records)).collect()
-        };
+            turn.extend(std::iter::from_fn(|| queues.control.pop_front()).take(control));
+            turn.extend(std::iter::from_fn(|| queues.records.pop_front()).take(records));
+        }
         let mut batch = None;
-        for slot in slots {
+        for slot in turn.drain(..) {
             slot.is_queued.store(false, Ordering::SeqCst);
             if let Some(replica) = slot.replica.upgrade() {
                 batch.get_or_insert_with(|| replica.batch_writes());
                 replica.step();
             }
         }
+        drop(batch);
+        !self.queues.lock().is_empty()
     }
 }
 
@@ -201,6 +228,16 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_task_ends_with_its_loop() {
+        let runtime = Handle::current();
+        let shard = ShardLoops::default().for_runtime(&runtime);
+        until("the loop idles", || shard.queues.lock().idle_task.is_some()).await;
+        assert_eq!(runtime.metrics().num_alive_tasks(), 1);
+        drop(shard);
+        until("the task ends", || runtime.metrics().num_alive_tasks() == 0).await;
+    }
+
+    #[tokio::test]
     async fn control_messages_go_first_and_a_turn_is_bounded() {
         let mut cluster = Cluster::start(1, 1).await;
         let shard = ShardLoops::default().for_runtime(&Handle::current());
@@ -218,10 +255,10 @@ mod tests {
         }
         let last = replicas.len() - 1;
         replicas[last].0.wake_urgently();
-        shard.step_woken_replicas();
+        assert!(shard.step_woken_replicas(&mut Vec::new()));
         let first_turn = Vec::from_iter([last].into_iter().chain(0..STEPS_MAX - 1));
         assert_eq!(*steps.lock(), first_turn);
-        until("the loop ends", || !shard.queues.lock().is_running).await;
+        until("the loop idles", || shard.queues.lock().idle_task.is_some()).await;
         assert_eq!(steps.lock().len(), replicas.len() + 1);
         cluster.stop_all().await;
     }
