@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
@@ -23,6 +24,7 @@ use super::queue::{ENTRY_SIZE_MAX, QueuedItem};
 use super::sequence::sequence_items;
 use super::stall::wait_and_reject_if_stalled;
 use crate::replica::{AppendError, ReadIsolation, Replica};
+use crate::timer::LazyTimer;
 
 /// No entry follows once this much is in flight. It is what a partition takes per round trip.
 const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
@@ -131,20 +133,15 @@ impl<'a> ProposalPipeline<'a> {
     }
 
     /// Completes proposals until none is left, or until items wait and may follow them.
-    pub async fn wait_until_ready_to_propose(&mut self) {
-        let (replica, mut changes) = (self.replica, self.current_leadership.clone());
+    pub async fn wait_until_ready_to_propose(&mut self, timer: &mut LazyTimer) {
+        let replica = self.replica;
         while !self.is_empty() {
             let since = self.progressed_at;
-            let event = async {
-                loop {
-                    tokio::select! {
-                        biased;
-                        event = poll_fn(|context| self.poll_event(context)) => return event,
-                        Ok(()) = changes.changed() => {}
-                    }
-                }
+            let event = {
+                let event = pin!(self.next_event());
+                wait_and_reject_if_stalled(replica, timer, since, event, || {}).await
             };
-            match wait_and_reject_if_stalled(replica, since, event, || {}).await {
+            match event {
                 PipelineEvent::OldestCompleted(outcome) => self.complete_oldest(outcome),
                 // The outcome of the proposals may take long, and these clients can go to the new leader.
                 PipelineEvent::LeadershipLost => self.fail_queued(),
@@ -172,6 +169,26 @@ impl<'a> ProposalPipeline<'a> {
         }
         self.replica.queue.requeue_front(items);
         Vec::new()
+    }
+
+    async fn next_event(&mut self) -> PipelineEvent {
+        let queue = &self.replica.queue;
+        // The leadership matters only to items that wait, so it is not watched until there are some.
+        let early = poll_fn(|context| match self.poll_event(context) {
+            Poll::Ready(event) => Poll::Ready(Some(event)),
+            Poll::Pending => queue.poll_bytes(context, 1).map(|()| None),
+        });
+        if let Some(event) = early.await {
+            return event;
+        }
+        let mut changes = self.current_leadership.clone();
+        loop {
+            tokio::select! {
+                biased;
+                event = poll_fn(|context| self.poll_event(context)) => return event,
+                Ok(()) = changes.changed() => {}
+            }
+        }
     }
 
     fn poll_oldest(&mut self, context: &mut Context<'_>) -> Poll<ProposalOutcome> {

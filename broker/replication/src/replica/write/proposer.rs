@@ -3,6 +3,8 @@
 //! Invariant: items enter the log in the order in which they were queued, however long that takes. If the leadership
 //! ends, an item fails together with all items that wait behind it.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 
 use chronik_storage::TimestampWindow;
@@ -10,18 +12,20 @@ use chronik_types::leadership::PartitionLeadership;
 use tokio::time::Instant;
 
 use super::pipeline::ProposalPipeline;
-use super::queue::{ENTRY_SIZE_MAX, QueuedItem};
-use super::stall::wait_and_reject_if_stalled;
+use super::queue::{ENTRY_SIZE_MAX, ProduceQueue, QueuedItem};
+use super::stall::{STALL_TIMEOUT, wait_and_reject_if_stalled};
 use super::validation;
 use crate::replica::Replica;
+use crate::timer::LazyTimer;
 
-/// The sequencer's task. Ends when no item waits or is in flight.
+/// The sequencer's task. Ends when no item has waited or been in flight for a while.
 pub(in crate::replica) async fn run_sequencer(replica: Arc<Replica>) {
     let (log, queue) = (&replica.log, &replica.queue);
     let mut pipeline = ProposalPipeline::new(&replica);
+    let timer = &mut LazyTimer::default();
     loop {
-        pipeline.wait_until_ready_to_propose().await;
-        if pipeline.is_empty() && queue.stop_sequencer_if_empty() {
+        pipeline.wait_until_ready_to_propose(timer).await;
+        if pipeline.is_empty() && !wait_for_item(queue, timer).await {
             return;
         }
         let items = queue.take(ENTRY_SIZE_MAX);
@@ -31,7 +35,7 @@ pub(in crate::replica) async fn run_sequencer(replica: Arc<Replica>) {
             .complete_proposals_while_preparing(validating)
             .await;
         if pipeline.is_empty() {
-            let Some(leadership) = wait_until_writable(&replica, &mut items).await else {
+            let Some(leadership) = wait_until_writable(&replica, timer, &mut items).await else {
                 continue;
             };
             pipeline.reset(leadership);
@@ -40,9 +44,18 @@ pub(in crate::replica) async fn run_sequencer(replica: Arc<Replica>) {
     }
 }
 
+/// Returns false if no item comes, and the sequencer has to end.
+async fn wait_for_item(queue: &ProduceQueue, timer: &mut LazyTimer) -> bool {
+    // With the same time for all waits, the timer only ever moves forward.
+    let deadline = Instant::now() + STALL_TIMEOUT;
+    let item = pin!(poll_fn(|context| queue.poll_next_item(context)));
+    timer.timeout_at(deadline, item).await == Some(true) || !queue.stop_sequencer_if_empty()
+}
+
 /// Waits until this replica leads with complete producer state. Fails the items if it cannot take records.
 async fn wait_until_writable(
     replica: &Arc<Replica>,
+    timer: &mut LazyTimer,
     items: &mut Vec<QueuedItem>,
 ) -> Option<PartitionLeadership> {
     let mut receiver = replica.state.leadership.subscribe();
@@ -50,16 +63,17 @@ async fn wait_until_writable(
         let decided = receiver.wait_for(|l| !l.is_leader || l.ready).await;
         decided.map(|leadership| *leadership).unwrap_or_default()
     };
-    let checked = async {
+    let checked = pin!(async {
         let leadership = wait_until_clone_ruled_out(replica, decided.await).await;
         if !leadership.ready {
             return Err(replica.not_leader_error());
         }
         replica.check_manifest_allows_writes(&leadership).await?;
         Ok(leadership)
-    };
+    });
     let requeue = || replica.queue.requeue_front(std::mem::take(items));
-    let error = match wait_and_reject_if_stalled(replica, Instant::now(), checked, requeue).await {
+    let waited = wait_and_reject_if_stalled(replica, timer, Instant::now(), checked, requeue);
+    let error = match waited.await {
         Ok(leadership) => return Some(leadership),
         Err(error) => error,
     };

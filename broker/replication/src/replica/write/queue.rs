@@ -152,13 +152,15 @@ struct QueueState {
     waiting_bytes: usize,
     /// Woken once this many bytes wait.
     sequencer_waker: Option<(usize, Waker)>,
-    /// The sequencer's task is running.
-    running: bool,
+    /// The sequencer's task exists.
+    has_sequencer: bool,
+    /// Items wait or are in flight.
+    is_busy: bool,
     is_stalled: bool,
     closed: bool,
 }
 
-/// Waiting items of one partition, in order. The sequencer's task exists only while any wait or are in flight.
+/// Waiting items of one partition, in order. The sequencer's task ends a few seconds after the last one.
 #[derive(Debug, Default)]
 pub struct ProduceQueue {
     state: Mutex<QueueState>,
@@ -196,7 +198,8 @@ impl ProduceQueue {
         }
         state.waiting_bytes += queued.item.records.len();
         state.waiting.push_back(queued);
-        let start = !std::mem::replace(&mut state.running, true);
+        state.is_busy = true;
+        let start = !std::mem::replace(&mut state.has_sequencer, true);
         let bytes = state.waiting_bytes;
         let due = state
             .sequencer_waker
@@ -218,12 +221,27 @@ impl ProduceQueue {
         Poll::Pending
     }
 
+    /// For a sequencer that has nothing in flight: ready once an item waits, or with false once none can come.
+    pub fn poll_next_item(&self, context: &mut Context<'_>) -> Poll<bool> {
+        let mut state = self.lock();
+        state.is_busy = !state.waiting.is_empty();
+        if state.is_busy || state.closed {
+            return Poll::Ready(state.is_busy);
+        }
+        state.sequencer_waker = Some((0, context.waker().clone()));
+        Poll::Pending
+    }
+
     /// Returns true if no item waits; the sequencer then has to end. The next item starts another.
     pub fn stop_sequencer_if_empty(&self) -> bool {
         let mut state = self.lock();
         state.sequencer_waker = None;
-        state.running = !state.waiting.is_empty();
-        !state.running
+        state.is_busy = !state.waiting.is_empty();
+        state.has_sequencer = state.is_busy;
+        if !state.is_busy {
+            state.waiting = VecDeque::new();
+        }
+        !state.is_busy
     }
 
     /// Takes the next items for one entry of at most `size_max` bytes.
@@ -272,7 +290,7 @@ impl ProduceQueue {
 
     /// Whether no item waits or is in flight.
     pub fn is_idle(&self) -> bool {
-        !self.lock().running
+        !self.lock().is_busy
     }
 
     pub fn waiting_count(&self) -> usize {
@@ -298,5 +316,9 @@ impl ProduceQueue {
     pub fn close(&self) {
         self.lock().closed = true;
         self.fail_all(&AppendError::NotLeader { leader: None });
+        let sequencer = self.lock().sequencer_waker.take();
+        if let Some((_, sequencer)) = sequencer {
+            sequencer.wake();
+        }
     }
 }

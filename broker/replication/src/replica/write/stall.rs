@@ -9,26 +9,28 @@
 //! 2. Clients retry until the queue holds all the memory for waiting records.
 //! 3. The broker stops reading from its gateways, so healthy partitions get no records.
 
+use std::pin::Pin;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::Instant;
 
 use crate::replica::Replica;
+use crate::timer::LazyTimer;
 
 /// This is longer than a busy disk takes. A broker whose disk hangs for this long gives up its partitions
 /// (`disk_watch`).
-const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Waits for a step that needs other replicas. If it takes long, the queue rejects records until it is done. `requeue`
 /// is called before, so that records that have left the queue can be rejected too.
 pub async fn wait_and_reject_if_stalled<T>(
     replica: &Replica,
+    timer: &mut LazyTimer,
     since: Instant,
-    step: impl Future<Output = T>,
+    mut step: Pin<&mut impl Future<Output = T>>,
     requeue: impl FnOnce(),
 ) -> T {
-    tokio::pin!(step);
-    if let Ok(done) = timeout_at(since + STALL_TIMEOUT, &mut step).await {
+    if let Some(done) = timer.timeout_at(since + STALL_TIMEOUT, step.as_mut()).await {
         return done;
     }
     let partition = replica.log().name();
@@ -37,7 +39,8 @@ pub async fn wait_and_reject_if_stalled<T>(
     replica.queue.set_stalled(true);
     let done = loop {
         // The step is polled again now and then, since the log may have gained capacity for its entries.
-        if let Ok(done) = timeout(STALL_TIMEOUT, &mut step).await {
+        let later = Instant::now() + STALL_TIMEOUT;
+        if let Some(done) = timer.timeout_at(later, step.as_mut()).await {
             break done;
         }
     };

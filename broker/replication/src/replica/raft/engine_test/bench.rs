@@ -177,7 +177,7 @@ fn open(
     dependencies: &ReplicaDependencies,
 ) -> Arc<Replica> {
     let state = PartitionSettings {
-        isr: Vec::new(),
+        isr: vec![BrokerId(1)],
         min_insync_replicas: 1,
         max_message_bytes: 1 << 20,
         log_append_time: false,

@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 
 use super::bench::Bench;
 use super::*;
-use crate::replica::ReplicaDependencies;
+use crate::replica::{AppendFuture, ReplicaDependencies};
 
 /// A leader whose entries 0 and 1 are committed.
 fn leader() -> Bench {
@@ -41,6 +41,44 @@ async fn a_commit_is_not_delayed_for_readers_or_after_a_large_entry() {
         bench.confirm(has_readers);
         assert_eq!(bench.unconfirmed(), [(0, Some(2))]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sequencer_serves_many_batches_and_ends_when_its_partition_is_idle_or_closed() {
+    let mut bench = leader();
+    let task_count = || {
+        tokio::runtime::Handle::current()
+            .metrics()
+            .num_alive_tasks()
+    };
+    let before = task_count();
+    for is_closed in [false, true] {
+        for _ in 0..2 {
+            let response = append_with_acks_all(&bench).await;
+            assert!(!bench.replica.is_write_queue_idle());
+            bench.sync();
+            bench.confirm(false);
+            within(response).await.unwrap();
+            assert!(bench.replica.is_write_queue_idle());
+            assert_eq!(task_count(), before + 1);
+        }
+        match is_closed {
+            true => bench.replica.shutdown().await,
+            false => tokio::time::sleep(Duration::from_secs(6)).await,
+        }
+        tokio::task::yield_now().await;
+        assert_eq!(task_count(), before);
+    }
+}
+
+/// Returns when the leader's log has the record, but not its disk.
+async fn append_with_acks_all(bench: &Bench) -> AppendFuture {
+    let item = item(value("a"), RequiredAcks::All, Instant::now() + LIMIT);
+    let end = bench.replica.log().log_end_offset();
+    let response = bench.replica.enqueue(item).unwrap();
+    let is_appended = || bench.replica.log().log_end_offset() > end;
+    until("the record is appended", is_appended).await;
+    response
 }
 
 /// During a gap in the pings, the follower may have voted for another leader.
