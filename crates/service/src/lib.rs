@@ -15,4 +15,5 @@ pub mod shards;
 pub mod tls;
 #[cfg(test)]
 mod tls_test;
+pub mod wake_filter;
 pub mod worker_pool;

@@ -1,6 +1,7 @@
 //! Types that all parts of Chronik share. No I/O, no async: only values and their invariants.
 
 pub mod id;
+pub mod id_map;
 pub mod incarnation;
 
 pub mod epoch;
