@@ -107,6 +107,10 @@ impl<D, R> ActionOutbox<D, R> {
         self.pending.is_empty()
     }
 
+    pub fn has_held_actions(&self) -> bool {
+        !self.held.is_empty()
+    }
+
     pub fn is_vote_durable(&self) -> bool {
         !self.pending.iter().any(|write| write.is_vote)
     }

@@ -161,6 +161,16 @@ impl<D, R> Raft<D, R> {
         leader.followers = others.map(progress).collect();
     }
 
+    /// Whether this replica leads, and no follower has more than its own disk. Its pending writes then neither commit
+    /// an entry nor release a message, so the host may report them with the next input.
+    pub fn is_waiting_only_for_followers(&self) -> bool {
+        let durable_log_id = self.outbox.durable_log_id();
+        let is_not_ahead = |follower: &FollowerLogProgress| follower.matched <= durable_log_id;
+        (self.role.leader()).is_some_and(|leader| leader.followers.iter().all(is_not_ahead))
+            && !self.outbox.has_held_actions()
+            && !self.log.membership().has_quorum(|voter| voter == self.id)
+    }
+
     /// The leader counts for an entry only once its own write is durable (§10.2.1).
     pub(super) fn advance_commit_index(&mut self) {
         let Some(leader) = self.role.leader() else {

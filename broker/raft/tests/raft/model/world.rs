@@ -486,7 +486,11 @@ impl Host {
             true => self.disk = self.cache.clone(),
             false => Arc::make_mut(&mut self.disk).write(&write),
         }
+        let may_be_late = self.raft.is_waiting_only_for_followers();
         self.raft.on_write_durable();
+        if may_be_late {
+            assert!(self.raft.next_action().is_none(), "the write was awaited");
+        }
     }
 
     /// Changes what the host stores for itself, durably and at once.

@@ -4,7 +4,7 @@
 //! Invariant: offsets are returned only after the engine has assigned them, and acks=1 gets its response only after the
 //! entry is on the leader's disk.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
@@ -173,15 +173,40 @@ impl ProposalListener {
         bytes
     }
 
+    pub(in crate::replica) fn sync_notifier(&self) -> SyncNotifier {
+        SyncNotifier(Arc::downgrade(&self.0))
+    }
+
+    /// Whether `on_durable` may have responses to send.
+    pub(in crate::replica) fn responds_when_durable(&self) -> bool {
+        #[cfg(feature = "sabotage")]
+        if crate::sabotage::is_active(crate::sabotage::Sabotage::AckBeforeCommit) {
+            return true;
+        }
+        (self.0.lock().items.iter()).any(|queued| queued.item.acks == RequiredAcks::Leader)
+    }
+
     /// Called when the entry is on the leader's disk. Without a lease, items with acks=1 wait for the commit too.
     pub(in crate::replica) fn on_durable(self, has_lease: impl Fn() -> bool) {
-        self.0.advance_to(LocalAppendStage::Durable);
         #[cfg(feature = "sabotage")]
         if crate::sabotage::is_active(crate::sabotage::Sabotage::AckBeforeCommit) {
             return self.0.respond_with_offsets(|_| true);
         }
         self.0
             .respond_with_offsets(|acks| acks == RequiredAcks::Leader && has_lease());
+    }
+}
+
+/// Lets the WAL's thread notify the sequencer that its entry is durable, so that the next one can follow. It keeps none
+/// of the items' memory while a disk hangs.
+#[derive(Clone, Default)]
+pub struct SyncNotifier(Weak<InFlightEntry>);
+
+impl SyncNotifier {
+    pub fn notify(&self) {
+        if let Some(entry) = self.0.upgrade() {
+            entry.advance_to(LocalAppendStage::Durable);
+        }
     }
 }
 

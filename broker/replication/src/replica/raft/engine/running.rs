@@ -123,6 +123,7 @@ impl RunningRaft {
         self.execute_actions(engine, context)?;
         let has_sent = self.followers.send_appends(engine, &mut self.raft, context);
         let has_applied = self.applier.apply(engine, context)?;
+        self.writes.wake_when_durable_if_awaited(&self.raft);
 
         if self.raft.vote().is_committed && self.requests.is_none() {
             engine.slot.clear_urgent_flag();

@@ -8,7 +8,7 @@
 use std::cell::LazyCell;
 use std::collections::VecDeque;
 use std::io;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
@@ -29,7 +29,7 @@ use super::{PartitionRaft, RaftEngine};
 use crate::replica::raft::codec;
 use crate::replica::raft::entry::{EntryBatches, EntryData, PartitionEntry};
 use crate::replica::raft::stored::invalid_data;
-use crate::replica::write::in_flight::ProposalListener;
+use crate::replica::write::in_flight::{ProposalListener, SyncNotifier};
 
 /// Delays between attempts to append while the storage's memory is full, and between warnings about it.
 const MEMORY_RETRY_MIN: Duration = Duration::from_millis(5);
@@ -50,6 +50,8 @@ pub struct RaftLogWriter {
 struct WriteCompletions {
     durable_count: AtomicUsize,
     error: OnceLock<StorageError>,
+    /// Otherwise a durable write wakes no thread, and the next step finds it.
+    is_awaited: AtomicBool,
     waker: Waker,
 }
 
@@ -61,12 +63,20 @@ struct PendingLogWrite {
     spans: Vec<trace::RequestSpan>,
 }
 
+impl PendingLogWrite {
+    fn is_awaited(&self) -> bool {
+        let proposal = self.proposal.as_ref();
+        !self.spans.is_empty() || proposal.is_none_or(ProposalListener::responds_when_durable)
+    }
+}
+
 impl RaftLogWriter {
     pub fn new(waker: Waker) -> RaftLogWriter {
         RaftLogWriter {
             completions: Arc::new(WriteCompletions {
                 durable_count: AtomicUsize::new(0),
                 error: OnceLock::new(),
+                is_awaited: AtomicBool::new(true),
                 waker,
             }),
             pending: VecDeque::new(),
@@ -86,16 +96,13 @@ impl RaftLogWriter {
 
     pub fn start(&mut self, engine: &RaftEngine, write: DurableWrite<EntryData>) -> io::Result<()> {
         let (log, mut pending_write) = (&engine.log, PendingLogWrite::default());
+        let callback = || self.completions.callback(SyncNotifier::default());
         let started = match write {
-            DurableWrite::Vote(vote) => {
-                log.save_vote(codec::encode_vote(&vote), self.completions.callback())
-            }
-            DurableWrite::Truncate(index) => {
-                log.truncate_after(index.checked_sub(1), self.completions.callback())
-            }
+            DurableWrite::Vote(vote) => log.save_vote(codec::encode_vote(&vote), callback()),
+            DurableWrite::Truncate(index) => log.truncate_after(index.checked_sub(1), callback()),
             DurableWrite::Append(entries) => {
                 let entries = encode_entries(engine, entries, &mut pending_write)?;
-                self.append(engine, entries, pending_write.proposal.is_none())
+                self.append(engine, entries, pending_write.proposal.as_ref())
             }
         };
         self.pending.push_back(pending_write);
@@ -107,13 +114,16 @@ impl RaftLogWriter {
         &mut self,
         engine: &RaftEngine,
         entries: Vec<LogEntry>,
-        is_replicated: bool,
+        proposal: Option<&ProposalListener>,
     ) -> Result<(), StorageError> {
         if (entries.iter()).any(|entry| matches!(entry.payload, Stored::Batches { .. })) {
             self.records_appended_at = Some(Instant::now());
         }
-        let log = &engine.log;
-        match log.append_with_origin(entries.clone(), is_replicated, self.completions.callback()) {
+        let (log, is_replicated) = (&engine.log, proposal.is_none());
+        let sequencer =
+            proposal.map_or_else(SyncNotifier::default, ProposalListener::sync_notifier);
+        let on_durable = self.completions.callback(sequencer.clone());
+        match log.append_with_origin(entries.clone(), is_replicated, on_durable) {
             Err(StorageError::Overloaded { .. }) => {}
             appended => {
                 return appended.inspect(|()| engine.state.growth.notify_append(log.group_id()));
@@ -122,7 +132,8 @@ impl RaftLogWriter {
         let (log, completions) = (log.clone(), self.completions.clone());
         let (waits, state) = (engine.log_waits.clone(), engine.state.clone());
         self.blocked = Some(Box::pin(async move {
-            let append = append_when_memory_allows(&log, entries, is_replicated, completions);
+            let on_durable = || completions.callback(sequencer.clone());
+            let append = append_when_memory_allows(&log, entries, is_replicated, on_durable);
             waits.track(append).await?;
             state.growth.notify_append(log.group_id());
             Ok(())
@@ -151,17 +162,38 @@ impl RaftLogWriter {
         }
         Ok(())
     }
+
+    /// Call this at the end of each step. A leader's own write mostly ends first, and the response of a follower then
+    /// brings the next step anyway.
+    pub fn wake_when_durable_if_awaited(&self, raft: &PartitionRaft) {
+        if self.pending.is_empty() {
+            return;
+        }
+        let is_awaited = !raft.is_waiting_only_for_followers()
+            || self.pending.iter().any(PendingLogWrite::is_awaited);
+        // No wake-up is lost: this stores the flag and then reads the count, and the callback does the opposite.
+        let completions = &self.completions;
+        completions.is_awaited.store(is_awaited, Ordering::SeqCst);
+        if is_awaited && completions.durable_count.load(Ordering::SeqCst) > 0 {
+            completions.waker.wake_by_ref();
+        }
+    }
 }
 
 impl WriteCompletions {
-    fn callback(self: &Arc<Self>) -> OnDurable {
+    fn callback(self: &Arc<Self>, sequencer: SyncNotifier) -> OnDurable {
         let completions = self.clone();
         Box::new(move |result| {
-            match result {
-                Ok(()) => drop(completions.durable_count.fetch_add(1, Ordering::SeqCst)),
-                Err(error) => drop(completions.error.set(error)),
+            if let Err(error) = result {
+                // The first error is kept.
+                let _ = completions.error.set(error);
+                return completions.waker.wake_by_ref();
             }
-            completions.waker.wake_by_ref();
+            completions.durable_count.fetch_add(1, Ordering::SeqCst);
+            sequencer.notify();
+            if completions.is_awaited.load(Ordering::SeqCst) {
+                completions.waker.wake_by_ref();
+            }
         })
     }
 }
@@ -170,13 +202,13 @@ async fn append_when_memory_allows(
     log: &PartitionLog,
     entries: Vec<LogEntry>,
     is_replicated: bool,
-    completions: Arc<WriteCompletions>,
+    on_durable: impl Fn() -> OnDurable,
 ) -> Result<(), StorageError> {
     let mut backoff = Backoff::new(MEMORY_RETRY_MIN, MEMORY_RETRY_MAX);
     let mut warn_at = Instant::now() + MEMORY_WARN_INTERVAL;
     loop {
         sleep(backoff.next_delay()).await;
-        match log.append_with_origin(entries.clone(), is_replicated, completions.callback()) {
+        match log.append_with_origin(entries.clone(), is_replicated, on_durable()) {
             Err(error @ StorageError::Overloaded { .. }) => {
                 if Instant::now() >= warn_at {
                     let partition = log.name();

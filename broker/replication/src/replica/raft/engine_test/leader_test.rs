@@ -71,6 +71,40 @@ async fn a_sequencer_serves_many_batches_and_ends_when_its_partition_is_idle_or_
     }
 }
 
+#[tokio::test]
+async fn the_own_write_wakes_a_leader_only_if_a_follower_was_faster() {
+    let mut bench = leader();
+    let engine = bench.replica.engine().clone();
+    let response = append_with_acks_all(&bench).await;
+    let is_reported = || engine.with_raft(PartitionRaft::is_durable).unwrap();
+    while bench.driver.step_wal() {}
+    for _ in 0..10 {
+        tokio::task::yield_now().await;
+    }
+    assert!(!is_reported());
+    bench.confirm(false);
+    assert_eq!(within(response).await.unwrap().base_offset, Offset(0));
+
+    let response = append_with_acks_all(&bench).await;
+    bench.confirm(false);
+    let stepped = engine.wait_for_next_step();
+    while bench.driver.step_wal() {}
+    within(stepped).await;
+    assert_eq!(within(response).await.unwrap().base_offset, Offset(1));
+}
+
+#[tokio::test]
+async fn the_next_entry_follows_the_own_write_without_a_response() {
+    let mut bench = leader();
+    drop(append_with_acks_all(&bench).await);
+    let item = item(value("b"), RequiredAcks::All, Instant::now() + LIMIT);
+    drop(bench.replica.enqueue(item).unwrap());
+    let gathers = || bench.unconfirmed().len() == 1;
+    stays("the batch waits for the fsync", MOMENT, gathers).await;
+    while bench.driver.step_wal() {}
+    until("it is sent", || bench.unconfirmed().len() == 2).await;
+}
+
 /// Returns when the leader's log has the record, but not its disk.
 async fn append_with_acks_all(bench: &Bench) -> AppendFuture {
     let item = item(value("a"), RequiredAcks::All, Instant::now() + LIMIT);
