@@ -33,9 +33,11 @@ each() {
     return "$status"
 }
 
-# One file at a time, since scripts in different folders may have the same name.
+# One folder at a time, since scripts in different folders may have the same name.
 check_python_types() {
-    mypy --strict --allow-untyped-calls --follow-imports=silent --no-error-summary --cache-dir "$cache/mypy" "$1"
+    sources '\.py$' | awk -v folder="$1" '{ own = $0 } !sub(/\/[^\/]*$/, "", own) { own = "." } own == folder' |
+        MYPYPATH=$root/packages/python xargs -rd '\n' \
+            mypy --strict --allow-untyped-calls --follow-imports=silent --no-error-summary --cache-dir "$cache/mypy"
 }
 
 # go vet reads whole packages, so its findings in exempt files are dropped. With the flag of the clients' build, it
@@ -67,7 +69,7 @@ check_typescript_types() {
 inputs_of() {
     case $1 in
     ruff) files '\.py$' ;;
-    mypy) sources '\.py$' ;;
+    mypy) sources '\.py$' | xargs -rd '\n' dirname ;;
     gofmt) files '\.go$' ;;
     vet) files '\.go$' | xargs -rd '\n' dirname ;;
     shellcheck) shell_scripts ;;

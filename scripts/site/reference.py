@@ -3,12 +3,14 @@
 import json
 import os
 import re
-import select
 import subprocess
-import tempfile
+import sys
 import urllib.request
 from pathlib import Path
 from typing import Any
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "packages/python"))
+import chronik  # noqa: E402
 
 DEADLINE_SECONDS = 120
 Json = dict[str, Any]
@@ -68,21 +70,12 @@ def literal(text: str) -> str:
 
 def fetch_openapi(program: Path) -> Json:
     """A gateway's description has its own routes and those of the controllers."""
-    with tempfile.TemporaryDirectory() as folder:
-        flags = ["--json", "--controllers=1", "--brokers=1", "--kafka-port=0", "--rest-port=0", "--console-port=0"]
-        command = [str(program), "dev", "--data-dir", f"{folder}/data", *flags]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, env=environment()) as launcher:
-            try:
-                assert launcher.stdout
-                line = select.select([launcher.stdout], [], [], DEADLINE_SECONDS)[0] and launcher.stdout.readline()
-                if not line:
-                    raise SystemExit("the local cluster did not start")
-                url = json.loads(line)["console"].rstrip("/") + "/openapi.json"
-                direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-                with direct.open(url, timeout=DEADLINE_SECONDS) as response:
-                    return dict(json.load(response))
-            finally:
-                launcher.terminate()
+    chronik.PROGRAM = program
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with chronik.Cluster() as cluster:
+        url = cluster.console_url.rstrip("/") + "/openapi.json"
+        with direct.open(url, timeout=DEADLINE_SECONDS) as response:
+            return dict(json.load(response))
 
 
 def prose(item: Json, key: str = "description") -> str:
