@@ -20,6 +20,7 @@ fn killed_leaders_are_replaced_and_no_record_is_lost_or_repeated() {
     let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
     rest.create_topic(TOPIC, 1, 3, json!({"min.insync.replicas": "2"}));
+    let client = Kcat::of(&cluster, TOPIC, DEADLINE);
     // The probe fails at the first error that reaches it.
     let probe = probe::start(&cluster, TOPIC, 1);
     let ack_of_a_new_write = || {
@@ -33,16 +34,19 @@ fn killed_leaders_are_replaced_and_no_record_is_lost_or_repeated() {
             let partition = rest.partition(TOPIC, 0)?;
             holds(partition.is_healthy(), format!("{partition:?}")).map(|()| partition)
         });
-        let broker = format!("broker-{}", before.leader.expect("healthy means led"));
+        let dead = before.leader.expect("healthy means led");
+        let broker = format!("broker-{dead}");
         cluster.kill_9(&broker);
         ack_of_a_new_write();
-        wait_for("another leader, in a later epoch", DEADLINE, || {
+        wait_for("another leader, which clients see too", DEADLINE, || {
             let after = rest.partition(TOPIC, 0)?;
-            let has_moved = after.leader.is_some() && after.leader != before.leader;
+            let has_moved = after.leader.is_some_and(|leader| leader != dead);
             holds(
-                has_moved && after.leader_epoch > before.leader_epoch,
+                has_moved && after.leader_epoch > before.leader_epoch && !after.isr.contains(&dead),
                 format!("{after:?}"),
-            )
+            )?;
+            let seen = client.metadata()?["topics"][0]["partitions"][0]["leader"].as_i64();
+            holds(seen == after.leader, format!("{seen:?} in {after:?}"))
         });
         cluster.start_service(&broker);
         cluster.wait_until_ready(&broker, DEADLINE);
@@ -50,7 +54,7 @@ fn killed_leaders_are_replaced_and_no_record_is_lost_or_repeated() {
     let last = ack_of_a_new_write();
     probe.finish(DEADLINE);
 
-    let stored = Kcat::of(&cluster, TOPIC, DEADLINE).read("-o beginning");
+    let stored = client.read("-o beginning");
     for (sequence, value) in stored.lines().enumerate() {
         assert_eq!(value, format!("probe 0 {sequence}"));
     }

@@ -1,6 +1,6 @@
 //! The worst failures of this project's predecessor, as regression tests: acknowledged records that were never stored,
-//! replicas without data, a dead node that stayed leader. (Members of one group that each got every record: see
-//! `groups`.)
+//! and replicas without data. A dead node that stayed leader is in `failover`, and members of one group that each got
+//! every record are in `groups`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -105,50 +105,5 @@ fn every_replica_holds_every_record_on_its_disk() {
         }
     }
     cluster.assert_sound();
-    cluster.stop();
-}
-
-/// Metadata names a live leader, and every acknowledged record is readable.
-#[test]
-fn a_dead_leader_is_replaced_without_loss() {
-    let mut cluster = Cluster::start_with("dead-leader", Options::one_controller());
-    let rest = cluster.rest();
-    let client = Kcat::of(&cluster, "kept", DEADLINE);
-    rest.create_topic("kept", 1, 3, json!({"min.insync.replicas": "2"}));
-    rest.wait_until_healthy("kept", DEADLINE);
-    let produced = produce(
-        &cluster,
-        "kept",
-        &["-partitions", "1", "-records", "501"],
-        DEADLINE,
-    );
-    produced.assert_all_acked(501);
-    let dead = rest.wait_for_leader("kept", 0);
-    cluster.kill_9(&format!("broker-{dead}"));
-    let seen = wait_for(
-        "a new leader and an ISR without the dead broker",
-        DEADLINE,
-        || {
-            let partition = rest.partition("kept", 0)?;
-            let moved = partition.leader.is_some_and(|leader| leader != dead);
-            holds(
-                moved && !partition.isr.contains(&dead),
-                format!("{partition:?}"),
-            )?;
-            Ok::<_, String>(partition)
-        },
-    );
-    // Kafka clients see the same leader.
-    wait_for("kcat to see the same leader", DEADLINE, || {
-        let list = client.metadata()?;
-        let leader = list["topics"][0]["partitions"][0]["leader"].as_i64();
-        holds(
-            leader == seen.leader,
-            format!("{leader:?} instead of {:?}", seen.leader),
-        )
-    });
-    produced.verify(&cluster);
-    client.write("-p 0 -X acks=all", "one more\n");
-    cluster.assert_no_panic();
     cluster.stop();
 }
