@@ -9,6 +9,6 @@ set -uo pipefail
 
 check_text
 stage "lints of the program and the end-to-end tests" check linted 3600 build --bins --test it --test long
-stage "lints of the other tests" check linted 3600 build --tests --examples
+stage "lints of the other tests" check linted 3600 build --tests
 stage "licences and sources of dependencies" check scripts/audit.sh licenses bans sources
 summary

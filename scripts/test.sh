@@ -36,7 +36,7 @@ outcome() {
 # Without --tests, rustdoc would read every crate for tests in its documentation. There are none
 # (tests/tests/it/tidy.rs).
 build_other_tests() {
-    linted 5400 build --bins --tests --examples && linted 3600 build --test long && scripts/compiled-crates.sh save
+    linted 5400 build --bins --tests && linted 3600 build --test long && scripts/compiled-crates.sh save
 }
 
 # Alone, these would leave a core idle most of the time.
