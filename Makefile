@@ -6,7 +6,7 @@ TOOLS := $(or $(CHRONIK_TEST_CACHE),$(HOME)/.cache/chronik-tests)
 
 .PHONY: help run test test-all figures check-consistency compare-kafka test-librdkafka test-franz-go
 .PHONY: test-kubernetes check audit bench packages dashboards console fix
-.PHONY: test-buckets test-release soak test-container bench-scale
+.PHONY: test-buckets test-release soak test-container bench-scale bench-counts
 .PHONY: test-portable test-crate cross site test-raft test-full-disks test-seeds test-planted-faults
 .PHONY: iceberg test-iceberg test-iceberg-long bench-iceberg test-e2e test-long
 
@@ -120,6 +120,10 @@ bench: ## Chronik beside Apache Kafka, as a table and a plot; planned for 35 min
 	scripts/install-test-tools.sh
 	$(if $(filter mirror,$(firstword $(ARGS))),scripts/install-test-tools.sh apps)
 	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/run.py $(ARGS)
+
+bench-counts: ## instructions, allocations, system calls and thread switches of a produce, a fetch and a commit; ARGS="--against FOLDER" compares two builds; needs root
+	scripts/install-test-tools.sh counters
+	folder=$(or $(CHRONIK_BIN_DIR),$$(scripts/build.sh)) && CHRONIK_BIN_DIR=$$folder python3 bench/run.py requests $(ARGS)
 
 bench-iceberg: ## chronik-iceberg with Avro records of 1 KiB: MB/s for each core, and peak memory
 	$(if $(CHRONIK_BIN_DIR),,cargo build --release --locked -p chronik)

@@ -86,6 +86,8 @@ class Setup:
     chronik_folder: Path = BIN
     # Goes before the command of each of Chronik's brokers, with `{name}` and the cluster's `{folder}` replaced.
     broker_prefix: Sequence[str] = ()
+    # Goes directly before the program in the command of each of Chronik's services, with `{folder}` replaced.
+    service_prefix: Sequence[str] = ()
     # Where the clusters' folders are made. Default: TMPDIR.
     parent: Path | None = None
     # If set, all connections to brokers pass a relay, and those from other brokers get this link.
@@ -386,7 +388,8 @@ class Chronik(Cluster):
     def start_processes(self) -> None:
         program = (self.setup.chronik_folder / "chronik").absolute()
         flags = ["--kafka-port", "0", "--rest-port", "0", "--brokers", str(self.setup.chronik_brokers)]
-        if self.setup.between_brokers is not None or self.setup.broker_prefix or self.setup.volume:
+        prefixes = self.setup.broker_prefix or self.setup.service_prefix
+        if self.setup.between_brokers is not None or prefixes or self.setup.volume:
             flags += ["--program-dir", self.write_wrappers(program)]
         environment = {**os.environ, **self.setup.chronik_environment}
         with (self.folder / "dev.log").open("w") as log:
@@ -454,16 +457,17 @@ class Chronik(Cluster):
         """A folder of scripts through which `chronik dev` starts each broker with a command of its own."""
         count = self.setup.chronik_brokers
         ports = free_ports(2 * count)
+        service = [*(word.replace("{folder}", str(self.folder)) for word in self.setup.service_prefix), str(program)]
         cases = ""
         for at, advertised in enumerate(self.advertise(ports[:count], ports[count:])):
             name, folder = f"broker-{at + 1}", str(self.folder)
             command = [word.replace("{name}", name).replace("{folder}", folder) for word in self.setup.broker_prefix]
             command += ["env", *(f"{variable}={path}" for variable, path in self.volumes_of(name).items())]
-            command += [str(program), "broker"]
+            command += [*service, "broker"]
             if self.relay:
                 command += [f"--rpc-listen=127.0.0.1:{ports[at]}", f"--rpc-advertised=127.0.0.1:{advertised}"]
             cases += f'*/{name}.toml) exec {shlex.join(command)} "$@" ;;\n'
-        scripts = {role: f'exec {shlex.quote(str(program))} {role} "$@"' for role in ("controller", "gateway")}
+        scripts = {role: f'exec {shlex.join(service)} {role} "$@"' for role in ("controller", "gateway")}
         scripts["broker"] = f'case "$2" in\n{cases}esac'
         # A RAM disk often forbids programs. The folder is deleted with this object.
         self.wrappers = tempfile.TemporaryDirectory(prefix="bench-wrappers-", dir=CACHE)

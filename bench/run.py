@@ -5,6 +5,7 @@
   bench/run.py security [FLAG...]    the cost of TLS and of ACLs
   bench/run.py mirror [FLAG...]      a mirror beside MirrorMaker 2
   bench/run.py counts [SUBJECT...]   figures that hardly depend on the machine
+  bench/run.py requests [FLAG...]    instructions, allocations, system calls and thread switches of small requests
   bench/run.py full-disks [FLAG...]  a rolling restart, an upgrade and the way back, on full and slow disks
 
 CHRONIK_BIN_DIR names the folder of the program `chronik`. The exit code is 1 if a row fails or a count misses its goal.
@@ -35,6 +36,7 @@ from counting import rounded
 from full_disks import roll_on_full_disks
 from machine import CORES, MEMORY_GIB, REPLICAS
 from report import JIT_PERCENT_MAX, Report, table, table_line
+from request_counts import count_requests
 from rounds import STOP_SECONDS, Row, Session, planned_seconds
 from trials import DISK_BYTES, LATENCY_SECONDS, sustained_bytes
 
@@ -273,7 +275,7 @@ def main() -> None:
     # So that the clusters are stopped, as after Ctrl-C.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     words = sys.argv[1:]
-    others = {"counts": count, "full-disks": roll_on_full_disks}
+    others = {"counts": count, "requests": count_requests, "full-disks": roll_on_full_disks}
     suite = words.pop(0) if words and words[0] in (*SUITES, *others) else ""
     sys.exit(0 if (others[suite](words) if suite in others else compare(suite, words)) else 1)
 

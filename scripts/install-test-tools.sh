@@ -11,6 +11,7 @@
 #   scripts/install-test-tools.sh console     the console's packages, which go into console/node_modules
 #   scripts/install-test-tools.sh containers  Docker engine, docker-compose and Testcontainers (needs root)
 #   scripts/install-test-tools.sh coredns     only CoreDNS
+#   scripts/install-test-tools.sh counters    Valgrind and perf, for make bench-counts
 #   scripts/install-test-tools.sh cross       compilers for macOS and for Linux on arm64, and QEMU (needs Debian)
 #   scripts/install-test-tools.sh glibc       the C compiler of the packages, with an old glibc (750 MB)
 #   scripts/install-test-tools.sh helm        only what the tests of the Helm chart need
@@ -197,6 +198,14 @@ install_kubernetes() {
         stamp kubernetes-node "${packages[*]}"
     fi
     "$folder/usr/bin/containerd" --version >/dev/null || fail "containerd does not run"
+}
+
+install_counters() {
+    need_toolchain go
+    need_command cc build-essential
+    need_command perf linux-perf
+    install_conda_forge valgrind
+    "$cache/valgrind/bin/valgrind" --version >/dev/null || fail "Valgrind does not run"
 }
 
 install_cross() {
@@ -715,6 +724,7 @@ catalog) install_catalog ;;
 console) install_console ;;
 containers) install_containers ;;
 coredns) install_conda_forge coredns ;;
+counters) install_counters ;;
 cross) install_cross ;;
 glibc) install_glibc ;;
 helm) install_helm ;;

@@ -1,6 +1,6 @@
 // Command load puts load on a Kafka-compatible cluster, measures it, and checks that the cluster did what it was asked.
 //
-//	load create|delete|elect|records|read|probe|copy|transactions|groups|failover|relay|script -help
+//	load create|delete|elect|records|read|probe|copy|transactions|groups|failover|relay|script|requests -help
 //
 // The last line of output is a JSON object with the figures. The exit code is 2 if the check has failed.
 package main
@@ -32,12 +32,13 @@ var commands = map[string]func() (figures, error){
 	"groups":       measureGroups,
 	"failover":     measureFailover,
 	"script":       runScript,
+	"requests":     runRequests,
 }
 
 func main() {
 	if len(os.Args) < 2 || commands[os.Args[1]] == nil {
 		fmt.Fprintln(os.Stderr,
-			"usage: load create|delete|elect|records|read|probe|copy|transactions|groups|failover|relay|script [flags]")
+			"usage: load create|delete|elect|records|read|probe|copy|transactions|groups|failover|relay|script|requests [flags]")
 		os.Exit(64)
 	}
 	command := commands[os.Args[1]]
