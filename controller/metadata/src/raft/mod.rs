@@ -34,7 +34,6 @@ pub use node::{
     ProposeError, RaftLeadership, RaftNode, RaftStartError, RaftStatus, SnapshotUnavailable,
     UnstartedNode,
 };
-pub use peer_rpc::fetch_peer_description;
-pub use peer_rpc::fetch_state_hashes;
+pub use peer_rpc::{PeerDescription, fetch_peer_description, fetch_state_hashes};
 pub use probe::{InvalidAddresses, check_addresses};
 pub use quorum::{MemberProgress, QuorumState};
