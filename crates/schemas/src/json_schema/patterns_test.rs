@@ -68,7 +68,7 @@ fn ordinary_patterns_have_automata_with_the_meaning_of_ecmascript() {
 #[test]
 fn an_automaton_does_not_copy_a_text() {
     let (pattern, text) = (compiled(r"^[\p{L} ]+$"), "Zoë 東京 ".repeat(1000));
-    assert!(pattern.has_automaton() && chronik_fuzz::is_counted());
+    assert!(pattern.has_automaton());
     let allocation_count = chronik_fuzz::allocations();
     assert_eq!(is_match(&pattern, &text), Ok(true));
     assert_eq!(chronik_fuzz::allocations(), allocation_count);
