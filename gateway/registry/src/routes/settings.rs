@@ -68,7 +68,12 @@ pub async fn get_config(call: RegistryRequest) -> Result<Response> {
     match call.query_parameter("requires") {
         Some("write") => call.authorize(PRODUCE_TO_TOPIC, scope.as_deref())?,
         Some("alter-configs") => call.authorize(CONFIGURE_TOPIC, scope.as_deref())?,
-        _ => {}
+        Some(other) => {
+            return Err(RegistryError::BadRequest(format!(
+                "requires must be write or alter-configs, not '{other:.100}'"
+            )));
+        }
+        None => {}
     }
     call.query_latest_state(move |call, state| {
         if let (Some(subject), None) = (&scope, state.own_config(&scope))

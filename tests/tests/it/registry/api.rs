@@ -148,6 +148,8 @@ fn routes_respond_as_confluents(api: &Api) {
         (&format!("GET /schemas/guids/{guid}"), &none, json!({"id": 1})),
         ("GET /schemas/ids/1/subjects", &none, json!(["a/b", "t-value"])),
         ("GET /config/a%2Fb", &none, error(40408)),
+        ("GET /config?requires=write", &none, json!({"compatibilityLevel": "BACKWARD"})),
+        ("GET /config?requires=delete", &none, error(400)),
         ("PUT /config/a%2Fb", &json!({"compatibility": "full"}), json!({"compatibility": "FULL"})),
         ("PUT /config/a%2Fb", &json!({"compatibility": "some"}), error(42203)),
         ("PUT /config/a%2Fb", &json!({"alias": "t-value"}), error(42203)),
