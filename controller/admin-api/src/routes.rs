@@ -150,6 +150,7 @@ fn operate_role_routes() -> OpenApiRouter<AdminApiState> {
         .routes(routes!(transactions::hanging::abort_hanging_transaction))
         .routes(routes!(topics::create_topic))
         .routes(routes!(topics::delete_topic))
+        .routes(routes!(topics::may_delete_topic))
         .routes(routes!(topics::alter_configs))
         .routes(routes!(topics::add_partitions))
         .routes(routes!(placement::alter_reassignments))

@@ -4,6 +4,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use chronik_controller_core::admin::check_topic_deletion;
 use chronik_controller_core::page::paginate;
 use chronik_proto::v1::admin_server::Admin;
 use chronik_proto::{uuid_bytes, v1};
@@ -17,6 +18,8 @@ use tonic::Request;
 
 use crate::api::AdminApiState;
 use crate::convert;
+use crate::parameters::require_topic;
+use crate::placement::fetch_latest_image;
 use crate::visible::resources_visible_to;
 
 const TIMEOUT_MS: u32 = 10_000;
@@ -174,6 +177,23 @@ pub async fn delete_topic(
     api.controller.await_response_revision(&response).await;
     check_topic_result(response.into_inner())?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Checks whether a topic can be deleted, and changes nothing.
+///
+/// It has the refusals of the deletion, and needs the same role.
+// A controller of 0.5 would ignore a parameter `validate_only` of the deletion, and delete the topic.
+#[utoipa::path(get, path = "/v1/topics/{name}/may-delete", tag = "topics",
+    params(("name" = String, Path, description = "Topic name")),
+    responses((status = 204)))]
+pub async fn may_delete_topic(
+    State(api): State<AdminApiState>,
+    ApiPath(name): ApiPath<String>,
+) -> Result<StatusCode, ApiError> {
+    let image = fetch_latest_image(&api).await?;
+    let refusal = check_topic_deletion(&image, require_topic(&image, &name)?).err();
+    let error = refusal.and_then(|one| ApiError::from_admin_error(one.error, one.message));
+    error.map_or(Ok(StatusCode::NO_CONTENT), Err)
 }
 
 /// Changes configs of a topic.

@@ -198,3 +198,42 @@ async fn only_the_end_of_a_decommission_stops_its_moves() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn the_check_of_a_deletion_has_its_refusals_and_deletes_nothing() {
+    with_brokers(async |router, _| {
+        let (topic, check) = ("/v1/topics/t", "/v1/topics/t/may-delete");
+        assert_eq!(
+            refusal(router, Method::GET, check, "").await,
+            "404 unknown-topic"
+        );
+        create_on_first_broker(router, "t", 1).await;
+        for (configs, protecting, allowing) in [
+            (
+                "/v1/topics/t/configs",
+                json!({"delete.protection.enable": "true"}),
+                json!({"delete.protection.enable": null}),
+            ),
+            (
+                "/v1/cluster/configs",
+                json!({"delete.topic.enable": "false"}),
+                json!({"delete.topic.enable": null}),
+            ),
+        ] {
+            send(
+                router,
+                Method::PATCH,
+                configs,
+                json!({"configs": protecting}),
+            )
+            .await;
+            let checked = call(router, Method::GET, check, "").await;
+            assert_eq!(checked.0.as_u16(), 409, "{}", checked.1);
+            assert_eq!(checked, call(router, Method::DELETE, topic, "").await);
+            send(router, Method::PATCH, configs, json!({"configs": allowing})).await;
+            assert_eq!(call(router, Method::GET, check, "").await.0.as_u16(), 204);
+        }
+        assert_eq!(call(router, Method::GET, topic, "").await.0.as_u16(), 200);
+    })
+    .await;
+}

@@ -21,6 +21,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use chronik_controller_metadata::admin_refusal::AdminRefusal;
+use chronik_controller_metadata::apply::deletion_refusal;
 use chronik_controller_metadata::command::{Command, CommandOutcome, TopicRefusal};
 use chronik_controller_metadata::error;
 use chronik_controller_metadata::limits;
@@ -97,6 +98,15 @@ pub async fn delete_topics(
         })
         .collect();
     Ok(v1::TopicResults { topics })
+}
+
+/// The refusal that `delete_topics` would have for this topic, if any.
+pub fn check_topic_deletion(image: &ClusterImage, topic: &Topic) -> Result<(), AdminRefusal> {
+    internal_topics::check_deletable(topic)?;
+    match deletion_refusal(image, topic) {
+        Some(refusal) => Err(AdminRefusal::for_topic(&topic.name, refusal)),
+        None => Ok(()),
+    }
 }
 
 fn topic_named_twice() -> AdminRefusal {

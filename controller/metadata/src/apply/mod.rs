@@ -20,7 +20,7 @@ pub use brokers::check_drain;
 pub use reassignment::validate_change as check_reassignment;
 pub use restore::STEP_MIN as RESTORE_STEP;
 pub use topic_names::TopicNames;
-pub use topics::deletion_protection;
+pub use topics::{deletion_protection, deletion_refusal};
 
 #[cfg(test)]
 mod tests;

@@ -72,14 +72,11 @@ pub fn delete_topics(
     let mut results = Vec::with_capacity(topic_ids.len());
     for topic_id in topic_ids {
         let topic = state.image.topic(*topic_id);
-        if let Some(protection) = topic.and_then(|topic| deletion_protection(&state.image, topic)) {
-            results.push(Err(protection));
+        if let Some(refusal) = topic.and_then(|topic| deletion_refusal(&state.image, topic)) {
+            results.push(Err(refusal));
             continue;
         }
         match topic {
-            Some(topic) if holds_schemas(&state.image, topic) => {
-                results.push(Err(TopicRefusal::HoldsSchemas));
-            }
             Some(topic) if removed.insert(*topic_id) => {
                 for partition in &topic.partitions {
                     state.groups.remove(&partition.raft_group_id);
@@ -200,6 +197,12 @@ pub fn replace_configs(
             Ok(command.topic_id)
         }
     }
+}
+
+/// Why the command to delete the topic is refused, if it is.
+pub fn deletion_refusal(image: &ClusterImage, topic: &Topic) -> Option<TopicRefusal> {
+    deletion_protection(image, topic)
+        .or_else(|| holds_schemas(image, topic).then_some(TopicRefusal::HoldsSchemas))
 }
 
 /// The config that protects the topic from deletion.

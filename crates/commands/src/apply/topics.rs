@@ -2,11 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::ensure;
 use chronik_rest_types::{ConfigChanges, NewPartitions, NewTopic, Topic, Topics};
-use chronik_types::topic_config::{
-    self, DELETE_PROTECTION_ENABLE, SCHEMAS_TOPIC, is_registry_store,
-};
+use chronik_types::topic_config::{self, SCHEMAS_TOPIC, is_registry_store};
 use reqwest::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use toml::Table;
@@ -138,21 +135,18 @@ impl TopicEntry {
         }
         let topic = location.annotate_error(found)?.body;
         if self.delete {
-            ensure!(
-                !topic.internal && !is_registry_store(&topic.configs),
-                "{location}: Chronik itself needs it, so it cannot be deleted"
-            );
-            ensure!(
-                !topic_config::is_enabled(&topic.configs, DELETE_PROTECTION_ENABLE),
-                "{location}: {DELETE_PROTECTION_ENABLE} protects it; turn that off first"
-            );
             let text = format!("delete topic '{name}' with all its records");
-            let configs_path = format!("{path}/configs");
-            let path = with_topic_id(&path, &topic.topic_id);
-            let step =
-                ApplyStep::new(location, text, Method::DELETE, &path, &()).with_deletion_flag(true);
-            plan.steps
-                .push(step.check_right(rest, &configs_path).await?);
+            let deletion_path = with_topic_id(&path, &topic.topic_id);
+            let mut step = ApplyStep::new(location, text, Method::DELETE, &deletion_path, &())
+                .with_deletion_flag(true);
+            let checked = rest.get_document(&format!("{path}/may-delete")).await;
+            if has_status(&checked, StatusCode::NOT_FOUND) {
+                // The previous release lacks that route. If it is the topic that is missing, this fails too.
+                step = step.check_right(rest, &format!("{path}/configs")).await?;
+            } else {
+                location.annotate_error(checked)?;
+            }
+            plan.steps.push(step);
             return Ok(());
         }
         let (present_factor, count) = (topic.replication_factor, topic.partition_count);

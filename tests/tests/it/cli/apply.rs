@@ -273,7 +273,7 @@ fn a_plan_with_a_mistake_changes_nothing(operator: &Operator) {
         ),
         (
             "[topics._schemas]\ndelete = true",
-            "line 2: Chronik itself needs it, so it cannot be deleted",
+            "line 2: the topic holds the registry's schemas",
         ),
         ("[topics.shop.orders]", "needs quotes"),
         ("[[acl]]", "line 2"),
@@ -567,7 +567,7 @@ fn only_an_entry_that_says_so_deletes(operator: &Operator) {
     apply(&format!("{protection}true"));
     let refused = operator.run_with("apply - --dry-run", deletions).stderr;
     assert!(
-        refused.contains("line 1: delete.protection.enable protects it"),
+        refused.contains("line 1: the topic is protected from deletion"),
         "{refused}"
     );
     apply(&format!("{protection}false"));
