@@ -49,12 +49,12 @@ async function setLevelsAndDelete() {
   await submit("Delete");
   await button("Delete subject for good").click();
   // As if another user had registered and deleted a version since the dialog opened.
-  const versions = /orders-value\/versions\?deleted=true$/;
-  await page.route(versions, (route) => route.fulfill({ json: [99] }));
+  const deletion = /orders-value\?permanent=true&latestVersion=2&versionCount=1$/;
+  await page.route(deletion, (route) => route.continue({ url: route.request().url().replace("=2&", "=1&") }));
   await fill({ "Type its name to confirm": "orders-value" });
   await button("Delete for good", dialog).click();
-  await sees("the subject has new versions", dialog.getByRole("alert"));
-  await page.unroute(versions);
+  await sees("has new versions", dialog.getByRole("alert"));
+  await page.unroute(deletion);
   await submit("Delete for good");
   await sees("No schemas yet.");
   await button("Set global level").click();

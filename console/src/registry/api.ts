@@ -43,6 +43,7 @@ export interface Rules {
 interface Options {
   /** The parameters that are true. */
   flags?: ("deleted" | "permanent" | "verbose" | "defaultToGlobal")[];
+  numbers?: { latestVersion?: number; versionCount?: number };
   body?: unknown;
   /** Only calls that change nothing have one. */
   signal?: AbortSignal;
@@ -50,7 +51,8 @@ interface Options {
 
 export async function registry<T>(method: string, path: (string | number)[], options: Options = {}): Promise<T> {
   checkNames(path);
-  const query = options.flags?.map((flag) => `${flag}=true`).join("&");
+  const flags = options.flags?.map((flag) => `${flag}=true`) ?? [];
+  const query = [...flags, ...Object.entries(options.numbers ?? {}).map((pair) => pair.join("="))].join("&");
   const url = `registry/${path.map(encodeURIComponent).join("/")}${query ? `?${query}` : ""}`;
   return JSON.parse(await (await exchange(method, url, options.body, options.signal)).text()) as T;
 }

@@ -11,18 +11,11 @@ interface Props {
   subject: string;
   /** Undefined for the whole subject. */
   version?: number;
-  /** For the whole subject: the versions that its page shows. */
+  /** For the whole subject: the versions that its page shows, in ascending order. The registry deletes no others. */
   all?: number[];
   isDeleted: boolean;
   mode?: string;
   aclRefusal: AclRefusal;
-}
-
-/** Confluent's API takes no condition for a deletion, so the console compares the versions itself. */
-async function checkSameVersions(subject: string, all: number[]) {
-  const present = await registry<number[]>("GET", ["subjects", subject, "versions"], { flags: ["deleted"] });
-  if (present.some((version) => !all.includes(version)))
-    throw new Error("Nothing was deleted: the subject has new versions. Look at them first.");
 }
 
 export function DeleteButton({ subject, version, all, isDeleted, mode, aclRefusal }: Props) {
@@ -30,9 +23,9 @@ export function DeleteButton({ subject, version, all, isDeleted, mode, aclRefusa
   const what = isWhole ? `subject ${shown(subject)}` : `version ${version} of ${shown(subject)}`;
   const how = isDeleted ? " for good" : "";
   const action = async () => {
-    if (all && isDeleted) await checkSameVersions(subject, all);
+    const numbers = all && { latestVersion: all.at(-1), versionCount: all.length };
     const path = ["subjects", subject, ...(isWhole ? [] : ["versions", version])];
-    await registry("DELETE", path, { flags: isDeleted ? ["permanent"] : [] });
+    await registry("DELETE", path, { flags: isDeleted ? ["permanent"] : [], numbers });
     if (isWhole && isDeleted) location.hash = link(["schemas"]);
   };
   return (

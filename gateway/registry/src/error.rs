@@ -56,6 +56,8 @@ pub enum RegistryError {
         reasons = .1.join("; ")
     )]
     Incompatible(String, Vec<String>),
+    #[error("nothing was deleted: the subject '{0}' has new versions, so look at them first")]
+    NewVersions(String),
     #[error("Invalid schema: {0}")]
     InvalidSchema(String),
     #[error(
@@ -107,7 +109,7 @@ impl RegistryError {
             Self::VersionNotSoftDeleted(..) => 40407,
             Self::NoConfig(_) => 40408,
             Self::NoMode(_) => 40409,
-            Self::Incompatible(..) => 409,
+            Self::Incompatible(..) | Self::NewVersions(_) => 409,
             Self::InvalidSchema(_) => 42201,
             Self::InvalidVersion(_) => 42202,
             Self::InvalidConfig(_) => 42203,

@@ -1,9 +1,10 @@
 //! `chronik schema delete`: deletes a subject or a version, softly or for good.
 //!
-//! Invariant: it first says what will be deleted, and then asks.
+//! Invariant: it first says what will be deleted, then asks, and deletes no version that was added meanwhile.
 
 use anyhow::{Context as _, ensure};
 use clap::Args;
+use serde_json::json;
 
 use super::client::{RegistryRestClient, subject_path, versions_path};
 use super::version::VersionChoice;
@@ -11,6 +12,7 @@ use super::{print_result, quoted};
 use crate::access::AccessFlags;
 use crate::confirm::ConfirmFlag;
 use crate::output;
+use crate::rest::with_query;
 use crate::table::cell;
 
 #[derive(Args)]
@@ -44,7 +46,9 @@ impl DeleteSchemaArgs {
                 let all = registry
                     .get::<Vec<i32>>(&format!("{versions}?deleted=true"))
                     .await?;
-                (subject_path("/subjects", &self.subject), all.body)
+                let seen = json!({"latestVersion": all.iter().max(), "versionCount": all.len()});
+                let path = subject_path("/subjects", &self.subject);
+                (with_query(&path, &seen), all.body)
             }
         };
         let mut live: Vec<i32> = registry.get_optional(&versions).await?.unwrap_or_default();
@@ -72,7 +76,9 @@ impl DeleteSchemaArgs {
             document = registry.delete(&path).await?;
         }
         if self.permanent {
-            let removed = registry.delete(&format!("{path}?permanent=true")).await;
+            let removed = registry
+                .delete(&with_query(&path, &json!({"permanent": true})))
+                .await;
             document = removed.with_context(|| format!("deleted {what} only softly"))?;
         }
         print_result(&self.access, &document, &format!("deleted {what} {how}\n"))

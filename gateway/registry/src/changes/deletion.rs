@@ -12,6 +12,28 @@ use crate::error::{RegistryError, Result};
 use crate::record::{RegistryRecord, RegistryRecordKey};
 use crate::state::{DeletedFilter, RegisteredVersion, RegistryState, VersionSelector};
 
+/// What a caller has seen of a subject's versions, the soft-deleted ones included.
+#[derive(Clone, Copy, Default)]
+pub struct SeenVersions {
+    pub latest: Option<u32>,
+    /// An import can add a version below the latest one.
+    pub count: Option<u32>,
+}
+
+impl SeenVersions {
+    /// Refuses if the subject has gained a version since.
+    pub fn check(self, state: &RegistryState, subject: &Arc<str>) -> Result<()> {
+        let mut present = (1..).zip(state.versions(subject, DeletedFilter::Shown));
+        let exceeds = |value: u32, seen: Option<u32>| seen.is_some_and(|seen| value > seen);
+        match present
+            .any(|(count, one)| exceeds(count, self.count) || exceeds(one.version, self.latest))
+        {
+            true => Err(RegistryError::NewVersions(subject.to_string())),
+            false => Ok(()),
+        }
+    }
+}
+
 /// The result is the version's number.
 pub fn delete_version(
     context: &ChangeContext<'_>,

@@ -190,8 +190,22 @@ pub async fn delete_subject(call: RegistryRequest) -> Result<Response> {
         call.authorize_path_subject(DELETE_FROM_TOPIC)?,
         call.has_flag("permanent"),
     );
-    let deleted =
-        call.apply_change(move |context| deletion::delete_subject(context, &subject, is_permanent));
+    let number = |name: &str| {
+        let parsed = call
+            .query_parameter(name)
+            .map(str::parse::<u32>)
+            .transpose();
+        parsed.map_err(|_| RegistryError::BadRequest(format!("{name} is not a number")))
+    };
+    // Confluent's API has no such parameters. Without them, all versions are deleted.
+    let seen = deletion::SeenVersions {
+        latest: number("latestVersion")?,
+        count: number("versionCount")?,
+    };
+    let deleted = call.apply_change(move |context| {
+        seen.check(context.state, &subject)?;
+        deletion::delete_subject(context, &subject, is_permanent)
+    });
     let versions = json!(deleted.await?);
     call.set_audit_details(&json!({"versions": versions}));
     Ok(json_response(&versions))
