@@ -182,9 +182,9 @@ fn no_machine_and_no_registry_is_named() {
     check("a machine's path or a registry's host", findings);
 }
 
-/// Whether a file is neither a test nor an example, nor in a crate that only tests use.
+/// Whether a file is neither a test nor in a crate that only tests use.
 fn is_product(path: &&Path) -> bool {
-    const FOLDERS: [&str; 4] = ["examples", "faulty-disk", "fixtures", "fuzz"];
+    const FOLDERS: [&str; 3] = ["faulty-disk", "fixtures", "fuzz"];
     let mut parts = path.iter().filter_map(|part| part.to_str());
     !is_test(path) && !parts.any(|part| FOLDERS.contains(&part) || part.ends_with("_test"))
 }
@@ -294,7 +294,7 @@ fn only_the_os_crate_uses_what_only_linux_has() {
     let files = files();
     let mut findings = Vec::new();
     for path in with_extension(&files, "rs").filter(|path| !is_test(path)) {
-        if path.starts_with("crates/os") || path.iter().any(|part| part == "examples") {
+        if path.starts_with("crates/os") {
             continue;
         }
         let text = text(path).unwrap_or_default();
