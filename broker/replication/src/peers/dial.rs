@@ -5,11 +5,13 @@
 mod open;
 mod pings;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_client::rpc;
 use chronik_proto::v1;
+use chronik_service::wake_filter::WakeFiltered;
 use chronik_types::backoff::Backoff;
 use chronik_types::id::BrokerId;
 use futures::StreamExt;
@@ -148,8 +150,10 @@ pub async fn maintain_link(
             sleep(backoff.next_delay_with_jitter()).await;
         }
     };
+    let stopped = pin!(stop.cancelled());
     tokio::select! {
-        () = stop.cancelled() => {}
+        biased;
+        () = WakeFiltered::new(stopped) => {}
         () = work => {}
     }
     link.on_disconnected();

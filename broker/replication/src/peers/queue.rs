@@ -54,7 +54,6 @@ impl FrameQueue {
         let queue = Arc::new(FrameQueue::default());
         let stream = FrameStream {
             queue: queue.clone(),
-            yielded: false,
         };
         (queue, stream)
     }
@@ -195,31 +194,20 @@ impl QueueState {
 /// queued meanwhile leave in one frame.
 pub struct FrameStream {
     queue: Arc<FrameQueue>,
-    /// Other tasks have run since the first queued message.
-    yielded: bool,
 }
 
 impl Stream for FrameStream {
     type Item = v1::PeerFrame;
 
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<v1::PeerFrame>> {
-        let this = &mut *self;
-        let mut state = this.queue.state.lock();
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<v1::PeerFrame>> {
+        let mut state = self.queue.state.lock();
         if state.closed {
             return Poll::Ready(None);
         }
-        if state.message_count() > 0 {
-            if !this.yielded {
-                // Let the tasks that are ready now add their messages first: one write instead of several.
-                this.yielded = true;
-                drop(state);
-                cx.waker().wake_by_ref();
-                return Poll::Pending;
-            }
-            if let Some(frame) = state.take_frame(cx.waker(), Instant::now()) {
-                this.yielded = false;
-                return Poll::Ready(Some(frame));
-            }
+        if state.message_count() > 0
+            && let Some(frame) = state.take_frame(cx.waker(), Instant::now())
+        {
+            return Poll::Ready(Some(frame));
         }
         state.writer = Some(cx.waker().clone());
         Poll::Pending

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use chronik_proto::v1;
 use chronik_proto::v1::peers_server::Peers as PeersApi;
+use chronik_service::wake_filter::WakeFiltered;
 use chronik_types::id::BrokerId;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, FuturesUnordered, StreamExt};
@@ -61,9 +62,10 @@ pub(super) fn accept_connection(peers: &PeerTransport, inbound: InboundFrames) -
     let this = peers.clone();
     peers.tasks().spawn(async move {
         let stop = this.stop_token().clone();
+        let stopped = pin!(stop.cancelled());
         tokio::select! {
             biased;
-            () = stop.cancelled() => {}
+            () = WakeFiltered::new(stopped) => {}
             () = serve_peer_stream(this, inbound, queue.clone()) => {}
         }
         queue.close();

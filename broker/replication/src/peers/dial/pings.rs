@@ -46,6 +46,7 @@ pub(super) async fn run_ping_loop(
     let mut timer = pin!(sleep_until(ping_at));
     let mut last_round_trip = Duration::MAX;
     let mut one_way = false;
+    let mut is_silent = false;
     loop {
         tokio::select! {
             biased;
@@ -53,18 +54,21 @@ pub(super) async fn run_ping_loop(
             frame = next_frame(&mut dialled.inbound) => match frame {
                 Ok(frame) => {
                     silence.on_frame(Instant::now());
-                    if let Some(pong) = connections[0].receive(frame) {
+                    let pong = connections[0].receive(frame);
+                    if let Some(pong) = &pong {
                         let sent = Duration::from_micros(pong.sequence);
                         let round_trip = endpoints.ping_time_base.elapsed().saturating_sub(sent);
-                        link.on_pong(&pong, Instant::now() - round_trip, timing.silence);
+                        link.on_pong(pong, Instant::now() - round_trip, timing.silence);
                         one_way = pong.unreached;
                         step_down_stale_leaders(groups, &pong.later_terms);
                         // One late pong changes nothing.
                         link.set_round_trip(round_trip.min(last_round_trip));
                         last_round_trip = round_trip;
                     }
-                    // Only changes are published.
-                    link.set_state(if one_way { LinkState::OneWay } else { LinkState::Up });
+                    // Other frames change nothing, and the table of all links has a lock.
+                    if std::mem::take(&mut is_silent) || pong.is_some() {
+                        link.set_state(if one_way { LinkState::OneWay } else { LinkState::Up });
+                    }
                     continue;
                 }
                 Err(error) => return error,
@@ -96,6 +100,7 @@ pub(super) async fn run_ping_loop(
             }
         }
         if unanswered {
+            is_silent = true;
             link.set_state(LinkState::Silent);
             timer.as_mut().reset(ping_at);
         } else {
