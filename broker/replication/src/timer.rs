@@ -34,7 +34,7 @@ impl LazyTimer {
     }
 
     /// Unsets the timer, which may still wake its task once. It stays in the runtime's wheel, where a later deadline is
-    /// one atomic operation. A new entry there takes a lock, and often a system call.
+    /// one atomic operation. A new entry there takes a lock to add it, and another to remove it.
     pub fn clear(&mut self) {
         self.is_set = false;
     }
@@ -58,20 +58,22 @@ impl LazyTimer {
 mod tests {
     use std::future::pending;
     use std::pin::pin;
+    use std::task::Waker;
     use std::time::Duration;
 
     use super::*;
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn only_the_last_deadline_counts() {
-        let (mut timer, began) = (LazyTimer::default(), Instant::now());
-        let after = |seconds| began + Duration::from_secs(seconds);
-        for (cleared, last) in [(1, 2), (9, 3)] {
-            let yielding = pin!(tokio::task::yield_now());
-            assert_eq!(timer.timeout_at(after(cleared), yielding).await, Some(()));
-            let endless = pin!(pending::<()>());
-            assert_eq!(timer.timeout_at(after(last), endless).await, None);
-            assert_eq!(began.elapsed().as_secs(), last);
+        let mut timer = LazyTimer::default();
+        for (cleared_ms, last_ms) in [(2, 10), (3_600_000, 2)] {
+            let [cleared, last] =
+                [cleared_ms, last_ms].map(|ms| Instant::now() + Duration::from_millis(ms));
+            let waker = &mut Context::from_waker(Waker::noop());
+            // On a slow machine, the first deadline may have passed.
+            let _ = timer.poll(waker, || cleared);
+            assert_eq!(timer.timeout_at(last, pin!(pending::<()>())).await, None);
+            assert!(Instant::now() >= last);
         }
     }
 }

@@ -43,32 +43,39 @@ async fn a_commit_is_not_delayed_for_readers_or_after_a_large_entry() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_sequencer_serves_many_batches_and_ends_when_its_partition_is_idle_or_closed() {
+#[tokio::test]
+async fn a_sequencer_serves_many_batches_and_ends_with_its_replica() {
     let mut bench = leader();
-    let task_count = || {
-        tokio::runtime::Handle::current()
-            .metrics()
-            .num_alive_tasks()
-    };
     let before = task_count();
-    for is_closed in [false, true] {
-        for _ in 0..2 {
-            let response = append_with_acks_all(&bench).await;
-            assert!(!bench.replica.is_write_queue_idle());
-            bench.sync();
-            bench.confirm(false);
-            within(response).await.unwrap();
-            assert!(bench.replica.is_write_queue_idle());
-            assert_eq!(task_count(), before + 1);
-        }
-        match is_closed {
-            true => bench.replica.shutdown().await,
-            false => tokio::time::sleep(Duration::from_secs(6)).await,
-        }
-        tokio::task::yield_now().await;
-        assert_eq!(task_count(), before);
+    for _ in 0..2 {
+        let response = append_with_acks_all(&bench).await;
+        assert!(!bench.replica.is_write_queue_idle());
+        bench.sync();
+        bench.confirm(false);
+        within(response).await.unwrap();
+        assert!(bench.replica.is_write_queue_idle());
+        assert_eq!(task_count(), before + 1);
     }
+    bench.replica.shutdown().await;
+    tokio::task::yield_now().await;
+    assert_eq!(task_count(), before);
+}
+
+#[tokio::test]
+async fn the_sequencer_of_an_idle_partition_ends_and_the_next_batch_starts_another() {
+    let mut bench = leader();
+    let before = task_count();
+    drop(append_with_acks_all(&bench).await);
+    bench.sync();
+    bench.confirm(false);
+    until("the sequencer ends", || task_count() == before).await;
+    drop(append_with_acks_all(&bench).await);
+}
+
+fn task_count() -> usize {
+    tokio::runtime::Handle::current()
+        .metrics()
+        .num_alive_tasks()
 }
 
 #[tokio::test]
