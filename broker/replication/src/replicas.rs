@@ -2,17 +2,18 @@
 //!
 //! Invariant: at most one replica per Raft group is registered at any time.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use chronik_telemetry::trace::RequestSpan;
 use chronik_types::id::RaftGroupId;
+use chronik_types::id_map::IdMap;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
 use crate::replica::Replica;
 
-type ReplicasByGroup = RwLock<HashMap<RaftGroupId, Arc<Replica>>>;
+type ReplicasByGroup = RwLock<IdMap<RaftGroupId, Arc<Replica>>>;
 
 /// Cheap to clone; clones share one registry.
 #[derive(Clone, Default)]

@@ -2,11 +2,12 @@
 //!
 //! Invariant: the messages of one group keep their order, also across its sessions. At most one append is partly sent.
 
+use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, VecDeque};
 
 use chronik_proto::v1;
 use chronik_types::id::RaftGroupId;
+use chronik_types::id_map::IdMap;
 use prometheus_client::metrics::counter::Counter;
 use v1::peer_message::Message;
 
@@ -50,7 +51,7 @@ pub struct AppendScheduler {
     /// The first message of each group, by `SizeClass`.
     heads: [VecDeque<QueuedMessage>; 3],
     /// The remaining messages. A group is listed for as long as it has a first message.
-    backlogs: HashMap<RaftGroupId, VecDeque<QueuedMessage>>,
+    backlogs: IdMap<RaftGroupId, VecDeque<QueuedMessage>>,
     /// Takes all turns of the large messages until it is sent.
     partly_sent: Option<(RaftGroupId, AppendSplitter)>,
     /// Medium and large messages take turns by frames, so that they get about equally many bytes.

@@ -3,12 +3,13 @@
 //! Invariant: everything sent either gets a response, or fails when the connection ends. A session or request never
 //! moves to another connection, so a lost append always ends its session with an error.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use chronik_proto::v1;
 use chronik_types::id::{BrokerId, RaftGroupId};
+use chronik_types::id_map::IdMap;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -44,8 +45,8 @@ pub struct PeerConnection {
 
 #[derive(Default)]
 struct PendingResponses {
-    sessions: HashMap<u64, SharedMailbox>,
-    requests: HashMap<u64, oneshot::Sender<Result<WireResponse, LinkError>>>,
+    sessions: IdMap<u64, SharedMailbox>,
+    requests: IdMap<u64, oneshot::Sender<Result<WireResponse, LinkError>>>,
     last_id: u64,
     awaits_pong: bool,
     /// Calls of `ping_and_count_silence` since the last frame arrived or the last ping left.

@@ -29,7 +29,7 @@ mod fuzz_test;
 #[cfg(test)]
 mod transport_test;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -37,6 +37,7 @@ use chronik_proto::MESSAGE_SIZE_MAX;
 use chronik_proto::v1::peers_server::PeersServer;
 use chronik_telemetry::metrics::RaftMetrics;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
+use chronik_types::id_map::IdMap;
 use futures::FutureExt;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
@@ -113,7 +114,7 @@ struct TransportState {
     folder: Arc<DataFolder>,
     /// Locked before `links`.
     addresses: Mutex<PeerAddresses>,
-    links: Mutex<HashMap<BrokerId, LinkEntry>>,
+    links: Mutex<IdMap<BrokerId, LinkEntry>>,
     table: watch::Sender<LinkTable>,
     leader_contacts: LeaderContacts,
     campaign_requests: mpsc::Sender<CampaignRequest>,
@@ -375,7 +376,7 @@ impl PeerTransport {
         &self.inner.tasks
     }
 
-    fn lock_links(&self) -> MutexGuard<'_, HashMap<BrokerId, LinkEntry>> {
+    fn lock_links(&self) -> MutexGuard<'_, IdMap<BrokerId, LinkEntry>> {
         self.inner.links.lock()
     }
 }

@@ -6,7 +6,6 @@
 mod requests;
 mod session;
 
-use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -14,6 +13,7 @@ use chronik_proto::v1;
 use chronik_proto::v1::peers_server::Peers as PeersApi;
 use chronik_service::wake_filter::WakeFiltered;
 use chronik_types::id::BrokerId;
+use chronik_types::id_map::IdMap;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, FuturesUnordered, StreamExt};
 use tokio::sync::watch;
@@ -188,7 +188,7 @@ fn accept_hello(
         broker,
         incarnation,
         queue: queue.clone(),
-        sessions: HashMap::new(),
+        sessions: IdMap::default(),
         is_first: hello.connection == 0,
         pieces: AppendAssembler::default(),
         damaged_logs,
@@ -203,7 +203,7 @@ struct InboundConnection {
     broker: BrokerId,
     incarnation: Uuid,
     queue: Arc<FrameQueue>,
-    sessions: HashMap<u64, Arc<FollowerSession>>,
+    sessions: IdMap<u64, Arc<FollowerSession>>,
     /// Only the first connection of a link has regular pings.
     is_first: bool,
     pieces: AppendAssembler,

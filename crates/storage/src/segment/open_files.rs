@@ -3,12 +3,13 @@
 //! Invariant: a file that a caller holds stays open when the cache drops it. A file that was written stays open until
 //! its fsync: Linux may forget a failed write-back of a file that is closed.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use chronik_types::id::RaftGroupId;
+use chronik_types::id_map::IdMap;
 use parking_lot::Mutex;
 
 use super::{SegmentFileKind, SegmentId, damage_mark_name, file_name, log_dir};
@@ -27,12 +28,12 @@ pub struct SegmentFileCache {
 
 #[derive(Default)]
 struct CacheState {
-    files: HashMap<FileKey, CachedFile>,
+    files: IdMap<FileKey, CachedFile>,
     /// Every key of `files` once, oldest first.
     order: VecDeque<FileKey>,
     /// Files that were written since their last fsync. While one handle is open, an fsync through any handle reports
     /// a failed write-back that none has reported yet.
-    unsynced: HashMap<FileKey, Arc<dyn DiskFile>>,
+    unsynced: IdMap<FileKey, Arc<dyn DiskFile>>,
 }
 
 struct CachedFile {

@@ -2,10 +2,11 @@
 //!
 //! Invariant: the records of one log keep their order. Each frame has room for bulk, so that never starves.
 
+use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, VecDeque};
 
 use chronik_types::id::RaftGroupId;
+use chronik_types::id_map::IdMap;
 
 use super::queue::QueuedWalRecord;
 
@@ -25,7 +26,7 @@ pub struct GroupCommitQueue {
     express_bytes: usize,
     bulk: VecDeque<QueuedWalRecord>,
     /// How many records each log has in `bulk`.
-    bulk_counts: HashMap<RaftGroupId, usize>,
+    bulk_counts: IdMap<RaftGroupId, usize>,
 }
 
 impl GroupCommitQueue {

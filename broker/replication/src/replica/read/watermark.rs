@@ -4,10 +4,10 @@
 //! before it reads either offset is woken whenever that one advances, so a long poll needs no timer to check again.
 //! A watcher of many partitions also learns which of them have changed.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
+use chronik_types::id_map::IdMap;
 use chronik_types::offset::Offset;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -55,7 +55,7 @@ pub struct PartitionWatermarks {
     last_stable_offset: AtomicI64,
     waiter_count: AtomicUsize,
     next_waiter: AtomicU64,
-    waiters: Mutex<HashMap<u64, Waiter>>,
+    waiters: Mutex<IdMap<u64, Waiter>>,
 }
 
 #[derive(Debug)]
@@ -179,7 +179,7 @@ impl PartitionWatermarks {
         }
     }
 
-    fn lock_waiters(&self) -> MutexGuard<'_, HashMap<u64, Waiter>> {
+    fn lock_waiters(&self) -> MutexGuard<'_, IdMap<u64, Waiter>> {
         self.waiters.lock()
     }
 }
