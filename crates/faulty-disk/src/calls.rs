@@ -3,6 +3,7 @@
 //! Invariant: a call during which the power fails may or may not have taken effect.
 
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -224,6 +225,11 @@ impl DiskFile for FaultyFile {
         let size = inode.data.len();
         inode.synced.resize(size, 0);
         Ok(())
+    }
+
+    /// Every read counts as one from the device.
+    fn is_cached(&self, _bytes: Range<u64>) -> bool {
+        false
     }
 
     fn size(&self) -> io::Result<u64> {

@@ -51,12 +51,21 @@ impl DiskReaders {
         registry.register(AHEAD_BYTES, help, self.ahead_bytes.clone());
     }
 
-    /// The result of `LocatedBatches::read` for each. What follows them is loaded while the response travels.
+    /// The result of `LocatedBatches::read` for each. What follows them is loaded while the response travels, unless the
+    /// page cache has it.
     pub async fn read(&self, mut all: Vec<Arc<LocatedBatches>>) -> Vec<Option<Vec<Bytes>>> {
-        let read = self.map_in_parallel(all.clone(), |one| one.read()).await;
+        let read = self.map_in_parallel(all.clone(), |one| {
+            let runs = one.read()?;
+            Some((
+                runs,
+                one.size_bytes() >= AHEAD_MIN_BYTES && one.needs_read_ahead(),
+            ))
+        });
+        let read = read.await;
         self.read_bytes
             .inc_by(all.iter().map(|one| one.size_bytes() as u64).sum());
-        all.retain(|one| one.size_bytes() >= AHEAD_MIN_BYTES);
+        let mut results = read.iter();
+        all.retain(|_| matches!(results.next(), Some(Some((_, true)))));
         if !all.is_empty()
             && let Ok(permit) = self.read_ahead_threads.clone().try_acquire_owned()
         {
@@ -66,7 +75,7 @@ impl DiskReaders {
                 drop(permit);
             });
         }
-        read
+        Vec::from_iter(read.into_iter().map(|one| one.map(|(runs, _)| runs)))
     }
 
     /// The results of `work`, in order; also `None` if the runtime shuts down. If the future is dropped, no further

@@ -4,11 +4,15 @@
 //! Invariant: the result is that of `PartitionLog::read`, or `None`. Then only `read` can determine whether the log has
 //! changed or is damaged.
 
+use std::ops::Range;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::batch_headers;
 
 use super::PartitionLog;
+use crate::disk::DiskFile;
 use crate::error::StorageError;
 use crate::segment::SegmentFileKind;
 use crate::segment::span::{BatchSpan, SpanSearchResult};
@@ -131,26 +135,29 @@ impl LocatedBatches {
         Some(runs)
     }
 
+    /// Whether `read_ahead` has anything to load. That takes much less time.
+    pub fn needs_read_ahead(&self) -> bool {
+        (self.following_bytes()).is_some_and(|(file, bytes)| !file.is_cached(bytes))
+    }
+
     /// Starts to load as many bytes again into the page cache, as far as the segment goes. Returns their number.
     pub fn read_ahead(&self) -> u64 {
-        let Some(last) = self
-            .spans
-            .last()
-            .filter(|_| self.log.is_only_on_disk(self.next_offset))
-        else {
-            return 0;
-        };
+        self.following_bytes().map_or(0, |(file, bytes)| {
+            file.read_ahead(bytes.clone());
+            bytes.end - bytes.start
+        })
+    }
+
+    fn following_bytes(&self) -> Option<(Arc<dyn DiskFile>, Range<u64>)> {
+        let last = self.spans.last()?;
         let (log, from) = (&self.log.log, last.positions.end);
         let size = (self.size_bytes as u64).min(last.segment.log_bytes - from);
+        if size == 0 || !self.log.is_only_on_disk(self.next_offset) {
+            return None;
+        }
         // The next read gets the error itself.
-        let file = log
-            .core
-            .files
-            .open(log.group, last.segment.id(), SegmentFileKind::Log, false);
-        file.map_or(0, |file| {
-            file.read_ahead(from..from + size);
-            size
-        })
+        let file = (log.core.files).open(log.group, last.segment.id(), SegmentFileKind::Log, false);
+        Some((file.ok()?, from..from + size))
     }
 
     fn add_in_memory_batches(&mut self, tail: Vec<Bytes>, remaining_bytes: usize) {

@@ -168,6 +168,8 @@ fn only_consumers_fill_the_page_cache() {
     assert_eq!(half.read().unwrap().len(), 16);
     assert!(cached_percent(&file) > 40, "{}%", cached_percent(&file));
     assert_eq!(half.read_ahead(), half.size_bytes() as u64);
+    let first = log.locate_batches(Offset(0), log.log_end_offset(), 1 << 20);
+    assert!(!first.unwrap().needs_read_ahead());
     eventually("the other half is read ahead", || {
         cached_percent(&file) > 70
     });
