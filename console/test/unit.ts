@@ -200,6 +200,36 @@ void test("an export outlasts a failure, says what it lacks, and gives up withou
   await assert.rejects(run([{ records: [record] }]), /Partition 1: it has no leader/);
 });
 
+/** Exports with a server whose response to the nth request is `respond(n)`: an error, or whether the search is done. */
+function exportFrom(respond: (n: number) => ApiError | boolean) {
+  let n = 0;
+  const empty = { records: [], problems: [], scanned_records: 0, scanned_bytes: 0, remaining_offsets: 0 };
+  const step = () => {
+    const done = respond(++n);
+    return done instanceof ApiError ? Promise.reject(done) : Promise.resolve({ ...empty, cursor: String(n), done });
+  };
+  const { signal } = new AbortController();
+  return exportMatches({ from: "oldest" }, step, { signal, onProgress: () => undefined, pauseMs: 0 });
+}
+
+void test("an export waits for a quota, but not without end", async () => {
+  const [overQuota, busy] = [new ApiError("a quota is used up", 429), new ApiError("busy", 503)];
+  await exportFrom((n) => (n < 300 ? overQuota : n > 300 || busy));
+  await assert.rejects(
+    exportFrom((n) => n > 300 || overQuota),
+    overQuota,
+  );
+});
+
+void test("an export has at most 1 GiB", async (t) => {
+  t.mock.getter(Blob.prototype, "size", () => 1 << 20);
+  await exportFrom((n) => n === 1024);
+  await assert.rejects(
+    exportFrom((n) => n === 1025),
+    /the matches have more than 1 GiB; use chronik topic consume/,
+  );
+});
+
 void test("a copy is edited as JSON only if the gateway would encode it as the original was", () => {
   const formatOf = (format: string, head: string) =>
     draftOf({

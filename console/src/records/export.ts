@@ -13,6 +13,8 @@ import type { Step } from "./search";
 const BYTES_MAX = 1 << 30;
 const STEP_RECORDS = 10_000;
 const FAILURES_MAX = 10;
+/** One step can use up a small quota for minutes. */
+const QUOTA_REFUSALS_MAX = 300;
 const COMMAND = "use chronik topic consume --output json";
 
 export interface ExportTotals {
@@ -58,7 +60,7 @@ export function summaryOf({ count, waiting, undecoded, hasProblems }: ExportTota
 
 /** The next step that gets anywhere. */
 async function nextStep(request: Api["RecordSearch"], step: Step, signal: AbortSignal, pauseMs: number) {
-  for (let failures = 1; ; failures++) {
+  for (let [failures, refusals] = [0, 0]; ;) {
     try {
       const found = await step(request, signal);
       const blocker = found.problems.find((problem) => problem.retried);
@@ -66,8 +68,8 @@ async function nextStep(request: Api["RecordSearch"], step: Step, signal: AbortS
       throw new ApiError(`Partition ${blocker.partition}: ${blocker.detail}`, 503);
     } catch (error) {
       signal.throwIfAborted();
-      const isQuota = error instanceof ApiError && error.status === 429;
-      if (!isQuota && (failures >= FAILURES_MAX || !(error instanceof ApiError && error.isTemporary))) throw error;
+      if (!(error instanceof ApiError && error.isTemporary)) throw error;
+      if (error.status === 429 ? ++refusals >= QUOTA_REFUSALS_MAX : ++failures >= FAILURES_MAX) throw error;
     }
     await new Promise((done) => setTimeout(done, pauseMs));
   }
