@@ -1,5 +1,8 @@
 //! Consumer groups and their committed offsets, in every version.
 
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::facts::ClusterFact;
+
 use super::*;
 
 #[tokio::test]
@@ -72,6 +75,47 @@ async fn groups_find_their_coordinator_and_work_in_every_version() {
         assert_eq!(response.groups[0].error_code, expected);
         assert_eq!(&*response.groups[0].group_state, "Dead");
     }
+}
+
+#[tokio::test]
+async fn commits_use_a_stream_once_all_brokers_have_it_and_keep_their_results() {
+    use k::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+    let cluster = Cluster::with_coordinators().await;
+    let mut client = cluster.client(0).await;
+    let partitions = [(77, ""), (1, "too large"), (0, "")].map(|(index, metadata)| {
+        message!(OffsetCommitRequestPartition {
+            partition_index: index,
+            committed_metadata: Some(metadata.into()),
+        })
+    });
+    let topic = message!(OffsetCommitRequestTopic {
+        name: "t".into(),
+        partitions: partitions.to_vec(),
+    });
+    let request = message!(k::OffsetCommitRequest {
+        group_id: "g".into(),
+        topics: vec![topic],
+    });
+    let expected = [
+        ErrorCode::UnknownTopicOrPartition,
+        ErrorCode::OffsetMetadataTooLarge,
+        ErrorCode::None,
+    ];
+    let mut is_commit_streamed = async || {
+        let response = client.call(&request, 8).await;
+        let codes = response.topics[0].partitions.iter().map(|p| p.error_code);
+        assert_eq!(Vec::from_iter(codes), expected.map(ErrorCode::code));
+        let mut brokers = cluster.brokers.iter();
+        brokers.any(|broker| *broker.state.streamed_commits.lock() > 0)
+    };
+    for _ in 0..10 {
+        assert!(!is_commit_streamed().await);
+    }
+    let level = ClusterFact::Level(ClusterLevel::V0_6);
+    cluster
+        .controller
+        .change_image(|image| image.set_fact(level));
+    until("a commit is streamed", is_commit_streamed).await;
 }
 
 #[tokio::test]

@@ -21,14 +21,22 @@ use chronik_coordinator::consumer_group::{GroupCoordinator, GroupCoordinators, G
 use chronik_coordinator::runtime::{STRING_MAX_BYTES, TransactionRefusal};
 use chronik_proto::v1;
 use chronik_proto::v1::groups_server::Groups;
+use chronik_service::wake_filter::WakeFiltered;
+use chronik_telemetry::SpanKind;
 use chronik_telemetry::rpc::start_server_span;
+use chronik_telemetry::trace::{TraceContext, span};
 use chronik_types::id::RaftGroupId;
+use futures::TryStreamExt;
 use futures::future::join_all;
-use tonic::{Request, Response, Status};
+use futures::stream::BoxStream;
+use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
 
 /// Space for the random suffix of a member id.
 const MEMBER_ID_SUFFIX_BYTES: usize = 40;
+/// Most commits in progress on one stream. A gateway sends no more at a time.
+const STREAMED_COMMITS_MAX: usize = 32_768;
+const COMMIT_SPAN: &str = "broker.commit_offsets";
 
 /// Serves all coordinators of this broker.
 #[derive(Clone)]
@@ -80,6 +88,35 @@ impl GroupsService {
             .await
     }
 
+    async fn commit_streamed(
+        self,
+        request: v1::StreamedCommitRequest,
+    ) -> Result<v1::StreamedCommitResponse, Status> {
+        let parent = TraceContext::parse(&request.traceparent);
+        let _span = span(parent.as_ref(), COMMIT_SPAN, SpanKind::Server);
+        Ok(v1::StreamedCommitResponse {
+            request_id: request.request_id,
+            outcome: Some(self.commit(request.commit.unwrap_or_default()).await),
+        })
+    }
+
+    async fn commit(&self, request: v1::CommitOffsetsRequest) -> v1::CommitOffsetsResponse {
+        let undecided = |offset: &v1::OffsetToCommit| v1::OffsetCommitResult {
+            topic: offset.topic.clone(),
+            partition: offset.partition,
+            error: v1::GroupError::TimedOut.into(),
+        };
+        let mut results = Vec::from_iter(request.offsets.iter().map(undecided));
+        let outcomes = match self.try_commit_offsets(request).await {
+            Ok(outcomes) => outcomes,
+            Err(error) => vec![Err(error); results.len()],
+        };
+        for (result, outcome) in results.iter_mut().zip(outcomes) {
+            result.error = group_error_code(outcome);
+        }
+        v1::CommitOffsetsResponse { results }
+    }
+
     async fn try_commit_offsets(
         &self,
         request: v1::CommitOffsetsRequest,
@@ -128,6 +165,8 @@ impl GroupsService {
 
 #[tonic::async_trait]
 impl Groups for GroupsService {
+    type StreamCommitsStream = BoxStream<'static, Result<v1::StreamedCommitResponse, Status>>;
+
     async fn join_group(
         &self,
         mut request: Request<v1::JoinGroupRequest>,
@@ -227,24 +266,19 @@ impl Groups for GroupsService {
         &self,
         mut request: Request<v1::CommitOffsetsRequest>,
     ) -> Result<Response<v1::CommitOffsetsResponse>, Status> {
-        let _span = start_server_span(&mut request, "broker.commit_offsets");
-        let request = request.into_inner();
-        let names: Vec<_> = request
-            .offsets
-            .iter()
-            .map(|offset| (offset.topic.clone(), offset.partition))
-            .collect();
-        let outcomes = match self.try_commit_offsets(request).await {
-            Ok(outcomes) => outcomes,
-            Err(error) => vec![Err(error); names.len()],
-        };
-        let result = |((topic, partition), outcome)| v1::OffsetCommitResult {
-            topic,
-            partition,
-            error: group_error_code(outcome),
-        };
-        let results = names.into_iter().zip(outcomes).map(result).collect();
-        Ok(Response::new(v1::CommitOffsetsResponse { results }))
+        let _span = start_server_span(&mut request, COMMIT_SPAN);
+        Ok(Response::new(self.commit(request.into_inner()).await))
+    }
+
+    async fn stream_commits(
+        &self,
+        request: Request<Streaming<v1::StreamedCommitRequest>>,
+    ) -> Result<Response<Self::StreamCommitsStream>, Status> {
+        let service = self.clone();
+        let commits = WakeFiltered::new(request.into_inner())
+            .map_ok(move |request| service.clone().commit_streamed(request))
+            .try_buffer_unordered(STREAMED_COMMITS_MAX);
+        Ok(Response::new(Box::pin(commits)))
     }
 
     async fn fetch_offsets(

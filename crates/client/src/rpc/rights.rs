@@ -13,7 +13,7 @@ pub(super) const RIGHTS: &[(&str, &[&str], &[ServiceRole])] = &[
     ("Data", &["DeleteRecords", "DescribeLogs"], &[Gateway]),
     ("Data", &["ListOffsets", "DescribeProducers"], &[Gateway, Controller]),
     ("Data", &["WriteMarkers"], &[Gateway, Broker, Controller]),
-    ("Groups", &["JoinGroup", "SyncGroup", "Heartbeat", "LeaveGroup"], &[Gateway]),
+    ("Groups", &["JoinGroup", "SyncGroup", "Heartbeat", "LeaveGroup", "StreamCommits"], &[Gateway]),
     ("Groups", &["DescribeGroups", "DeleteGroups", "DeleteOffsets"], &[Gateway, Controller]),
     ("Groups", &["CommitOffsets", "ListGroups"], &[Gateway, Controller]),
     ("Groups", &["FetchOffsets"], &[Gateway, Broker, Controller]),

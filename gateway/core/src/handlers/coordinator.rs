@@ -15,7 +15,7 @@ use chronik_types::cluster_image::Partition;
 use chronik_types::id::BrokerId;
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use futures::future::{Either, select};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep_until};
 use tonic::{Response, Status};
 
 use crate::error::{ErrorCode, group_call_error, group_error};
@@ -32,11 +32,18 @@ pub fn group_coordinator_partition(
     snapshot: &CachedMetadata,
     group: &str,
 ) -> Result<Partition, ErrorCode> {
+    find_group_partition(snapshot, group).cloned()
+}
+
+fn find_group_partition<'a>(
+    snapshot: &'a CachedMetadata,
+    group: &str,
+) -> Result<&'a Partition, ErrorCode> {
     if snapshot.image.is_restoring_offsets(group) {
         return Err(ErrorCode::CoordinatorNotAvailable);
     }
     let partition = snapshot.image.group_coordinator_partition(group);
-    partition.cloned().ok_or(ErrorCode::CoordinatorNotAvailable)
+    partition.ok_or(ErrorCode::CoordinatorNotAvailable)
 }
 
 pub fn transaction_coordinator_partition(
@@ -77,14 +84,14 @@ where
     F: Future<Output = Result<Response<A>, Status>>,
 {
     let snapshot = services.cache.load();
-    let partition = group_coordinator_partition(&snapshot, group)?;
+    let partition = find_group_partition(&snapshot, group)?;
     let mut refused = ErrorCode::CoordinatorNotAvailable;
-    for link in services.router.replica_links(&partition) {
+    for link in services.router.replica_links(partition) {
         if !link.is_usable() {
             continue;
         }
         let called = call(&link, partition.raft_group_id.0);
-        let is_replaced = leader_changed_predicate(services, &partition, link.broker_id);
+        let is_replaced = leader_changed_predicate(services, partition, link.broker_id);
         let response = match wait_unless_leader_replaced(wait, is_replaced, called).await? {
             Ok(response) => response.into_inner(),
             Err(status) => return Err(group_call_error(&call_error(&status))),
@@ -92,7 +99,7 @@ where
         if error_of(&response) != GroupError::NotCoordinator {
             return Ok(response);
         }
-        services.router.start_leader_search(&partition);
+        services.router.start_leader_search(partition);
         refused = group_error(GroupError::NotCoordinator);
     }
     Err(refused)
@@ -114,15 +121,16 @@ pub async fn wait_unless_leader_replaced<T>(
 
 /// Waits at most for `wait`. Outside `wait_unless_leader_replaced`, which is compiled for each call.
 async fn until_leader_replaced(wait: Duration, is_replaced: &(dyn Fn() -> bool + Sync)) {
-    let replaced = async {
-        sleep(REPLACED_CHECK_INTERVAL).await;
-        while !is_replaced() {
-            sleep(REPLACED_CHECK_INTERVAL).await;
+    let (deadline, mut was_replaced) = (Instant::now() + wait, false);
+    loop {
+        let check_at = Instant::now() + REPLACED_CHECK_INTERVAL;
+        sleep_until(check_at.min(deadline)).await;
+        if was_replaced || check_at >= deadline {
+            return;
         }
-        // A broker that hands over leadership in an orderly way gets a moment to respond.
-        sleep(REPLACED_CHECK_INTERVAL).await;
-    };
-    let _ = timeout(wait, replaced).await;
+        // A broker that hands over leadership in an orderly way gets one more interval to respond.
+        was_replaced = is_replaced();
+    }
 }
 
 /// For `wait_unless_leader_replaced`: whether the partition has got a new leader, other than the broker that was asked.

@@ -1,7 +1,5 @@
 //! OffsetCommit, versions 2 to 10: topics by name, and from version 10 on by id.
 
-use std::collections::HashMap;
-
 use chronik_proto::v1;
 use chronik_proto::v1::GroupError;
 
@@ -22,11 +20,9 @@ use crate::services::RequestContext;
 const MEMBER_EPOCHS_FROM: i16 = 9;
 const TOPIC_IDS_FROM: i16 = 10;
 
-/// A topic of the request: its key, its name if known, and errors of partitions that were
-/// found before the coordinator was asked.
+/// A topic of the request: its key, and the errors of partitions that were found before the coordinator was asked.
 struct TopicCommitState {
     key: TopicKey,
-    name: Option<String>,
     partitions: Vec<(i32, ErrorCode)>,
 }
 
@@ -35,7 +31,6 @@ pub async fn handle(
     request: m::OffsetCommitRequest,
 ) -> m::OffsetCommitResponse {
     let snapshot = context.services.cache.load();
-    let group = request.group_id.to_string();
     let mut offsets = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
@@ -48,9 +43,9 @@ pub async fn handle(
     }
     let wire = v1::CommitOffsetsRequest {
         raft_group_id: 0,
-        consumer_group: group.clone(),
+        consumer_group: request.group_id.into_string(),
         generation: request.generation_id_or_member_epoch,
-        member_id: request.member_id.to_string(),
+        member_id: request.member_id.into_string(),
         group_instance_id: request.group_instance_id.map(StrBytes::into_string),
         offsets,
         retention_ms: request.retention_time_ms,
@@ -60,16 +55,17 @@ pub async fn handle(
     let response = if wire.offsets.is_empty() {
         Ok(v1::CommitOffsetsResponse::default())
     } else {
-        coordinator::call_classic_coordinator(
+        let (level, shard) = (snapshot.image.level(), context.origin.home_shard.shard());
+        coordinator::call_coordinator(
             &context.services,
-            &group,
+            &wire.consumer_group,
             COORDINATOR_TIMEOUT,
-            |mut client, raft_group_id| {
+            |link, raft_group_id| {
                 let request = v1::CommitOffsetsRequest {
                     raft_group_id,
                     ..wire.clone()
                 };
-                async move { client.commit_offsets(request).await }
+                link.commit_offsets(level, shard, request)
             },
             request_level_error,
         )
@@ -112,11 +108,7 @@ fn collect_topic_offsets(
             Err(code) => partitions.push((index, code)),
         }
     }
-    TopicCommitState {
-        key,
-        name: known.ok().map(|topic| topic.name.to_string()),
-        partitions,
-    }
+    TopicCommitState { key, partitions }
 }
 
 /// A broker returns NOT_COORDINATOR for every partition or for none.
@@ -131,27 +123,23 @@ fn build_response(
     topics: Vec<TopicCommitState>,
     response: Result<v1::CommitOffsetsResponse, ErrorCode>,
 ) -> m::OffsetCommitResponse {
-    let results: Result<HashMap<(String, i32), ErrorCode>, ErrorCode> = response.map(|response| {
-        let result = |r: v1::OffsetCommitResult| {
-            let error = group_error(r.error());
-            ((r.topic, r.partition), error)
-        };
-        response.results.into_iter().map(result).collect()
-    });
+    // The results are in the order in which the offsets were sent.
+    let mut results = response.map(|response| response.results.into_iter());
     let topics = topics
         .into_iter()
         .map(|topic| {
-            let name = topic.name.unwrap_or_default();
             let partitions = topic
                 .partitions
                 .into_iter()
                 .map(|(index, before)| {
-                    let error = match (&results, before) {
+                    let error = match (&mut results, before) {
                         (Ok(results), ErrorCode::None) => results
-                            .get(&(name.clone(), index))
-                            .copied()
+                            .next()
+                            .filter(|result| result.partition == index)
                             // Sent, but missing in the response.
-                            .unwrap_or(ErrorCode::RequestTimedOut),
+                            .map_or(ErrorCode::RequestTimedOut, |result| {
+                                group_error(result.error())
+                            }),
                         (Err(code), ErrorCode::None) => *code,
                         (_, before) => before,
                     };

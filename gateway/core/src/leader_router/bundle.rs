@@ -74,7 +74,9 @@ impl<T: StreamProtocol> StreamBundle<T> {
 
     /// Counts the link as up, until the result is dropped.
     pub(super) fn mark_link_up(self: &Arc<Self>) -> BundleGuard<T> {
-        self.peer.metrics.broker_links_up.inc();
+        if T::CARRIES_RECORDS {
+            self.peer.metrics.broker_links_up.inc();
+        }
         BundleGuard(self.clone())
     }
 
@@ -185,7 +187,9 @@ impl<T: StreamProtocol> StreamSlot<T> {
 
 impl<T: StreamProtocol> Drop for BundleGuard<T> {
     fn drop(&mut self) {
-        self.0.peer.metrics.broker_links_up.dec();
+        if T::CARRIES_RECORDS {
+            self.0.peer.metrics.broker_links_up.dec();
+        }
         self.0.ended.cancel();
         self.0.first.shared.window.close();
     }

@@ -91,17 +91,24 @@ impl<T: StreamProtocol> StreamLink<T> {
         }
     }
 
+    pub fn bundle_if_open(&self) -> Option<Arc<StreamBundle<T>>> {
+        match &*self.state.borrow() {
+            LinkState::Up(bundle) => Some(bundle.clone()),
+            LinkState::Opening | LinkState::Down => None,
+        }
+    }
+
     /// Waits while the first stream is being opened.
     pub async fn bundle(&self) -> Result<Arc<StreamBundle<T>>, CallError> {
-        if matches!(*self.state.borrow(), LinkState::Opening) {
-            let mut state = self.state.clone();
-            let opened = state.wait_for(|state| !matches!(state, LinkState::Opening));
-            drop(timeout(OPENING_WAIT, opened).await);
+        if let Some(bundle) = self.bundle_if_open() {
+            return Ok(bundle);
         }
-        match &*self.state.borrow() {
-            LinkState::Up(bundle) => Ok(bundle.clone()),
-            LinkState::Opening | LinkState::Down => Err(CallError::Unreachable("broker")),
-        }
+        let mut state = self.state.clone();
+        let opened = state.wait_for(|state| !matches!(state, LinkState::Opening));
+        // Boxed, so that other requests do not need more memory for it.
+        drop(Box::pin(timeout(OPENING_WAIT, opened)).await);
+        self.bundle_if_open()
+            .ok_or(CallError::Unreachable("broker"))
     }
 
     /// Queues the request that `make` returns for a request id. Waits while the broker is behind.

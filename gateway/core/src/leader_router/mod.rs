@@ -1,11 +1,12 @@
 //! Finds the broker that leads a partition, from the cluster image and from leaders that brokers have reported since.
-//! Keeps produce streams and fetch streams to each broker.
+//! Keeps the streams for produce requests, fetches and offset commits to each broker.
 //!
 //! Invariants: a known leader is never replaced by one with a lower leader epoch. While the controllers are
 //! unavailable, a request that finds no leader starts a search among the partition's replicas.
 
 mod broker_clock;
 mod bundle;
+mod commits;
 mod grid;
 mod leader_calls;
 mod leader_probes;
@@ -51,17 +52,17 @@ use crate::controller_availability::ControllerAvailability;
 use crate::metadata_cache::MetadataCache;
 use crate::metrics::Metrics;
 use broker_clock::BrokerClock;
+use commits::CommitStreams;
 use link::{BrokerStreamTarget, StreamLink};
 use route_changes::RouteChanges;
 use stream::{OutgoingRequests, StreamProtocol};
 use unary_channels::UnaryChannels;
 
-/// Most fetches in flight to one broker, which accepts as many. Each may be the long poll of an idle consumer, so this
-/// is above the number of clients that a gateway accepts by default.
-const FETCHES_MAX: usize = 32_768;
-/// The window size for that many fetches. A fetch request is smaller than the minimum that the window counts for each
-/// request.
-const FETCH_REQUEST_BYTES_MAX: usize = FETCHES_MAX * window::REQUEST_BYTES_MIN;
+/// Most fetches in flight to one broker, which accepts as many, and most commits. Each fetch may be the long poll of an
+/// idle consumer, so this is above the number of clients that a gateway accepts by default.
+const SMALL_REQUESTS_MAX: usize = 32_768;
+/// The window size for that many requests. Most are smaller than the minimum that the window counts for each.
+const SMALL_REQUESTS_BYTES_MAX: usize = SMALL_REQUESTS_MAX * window::REQUEST_BYTES_MIN;
 
 pub struct ProduceTraffic;
 
@@ -140,6 +141,7 @@ pub struct BrokerLink {
     pub produce: StreamLink<ProduceTraffic>,
     pub fetch: StreamLink<FetchTraffic>,
     pub clock: BrokerClock,
+    commits: CommitStreams,
     unary: UnaryChannels,
     address: String,
     incarnation_id: Uuid,
@@ -186,7 +188,8 @@ impl BrokerLink {
         Ok(BrokerLink {
             broker_id: broker.broker_id,
             produce: StreamLink::start(peer.clone(), router.produce_bytes_max, stop.child_token())?,
-            fetch: StreamLink::start(peer, FETCH_REQUEST_BYTES_MAX, stop.child_token())?,
+            fetch: StreamLink::start(peer.clone(), SMALL_REQUESTS_BYTES_MAX, stop.child_token())?,
+            commits: CommitStreams::new(peer, stop.child_token()),
             clock: BrokerClock::new(),
             unary,
             address: broker.rpc_address.clone(),
@@ -549,7 +552,7 @@ mod tests {
 
     #[tokio::test]
     async fn every_client_can_wait_for_records_of_the_same_broker() {
-        let window = InFlightWindow::new(FETCH_REQUEST_BYTES_MAX);
+        let window = InFlightWindow::new(SMALL_REQUESTS_BYTES_MAX);
         let clients = Limits::default().max_connections;
         let mut polls = Vec::with_capacity(clients);
         let all = async {

@@ -39,6 +39,8 @@ pub trait StreamProtocol: Sized + Send + Sync + 'static {
     /// Collects the messages of unfinished responses.
     type Joiner: Default + Send;
     const NAME: &'static str;
+    /// Only the links for records are counted as up, since each broker always has them.
+    const CARRIES_RECORDS: bool = true;
 
     fn open(
         channel: ServiceChannel,

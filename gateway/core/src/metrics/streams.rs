@@ -36,7 +36,7 @@ impl StreamMetrics {
         );
         registry.register(
             "chronik_gateway_broker_requests",
-            "Requests sent to brokers, by stream (produce, fetch) and the size that it is for (small, bulk)",
+            "Requests sent to brokers, by stream (produce, fetch, commit) and the size that it is for (small, bulk)",
             this.requests.clone(),
         );
         registry.register(

@@ -73,6 +73,7 @@ pub struct BrokerState {
     /// Whether committed offsets may be replaced by an open transaction.
     pub has_unstable_offsets: AtomicBool,
     pub offset_fetches: Mutex<Vec<v1::GroupOffsetsRequest>>,
+    pub streamed_commits: Mutex<usize>,
     /// Fetches get their response when `released` is cancelled.
     pub holds_fetches: Mutex<bool>,
     pub not_leader_of: Mutex<HashMap<u64, v1::Leader>>,

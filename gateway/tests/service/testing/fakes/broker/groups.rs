@@ -5,13 +5,16 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use chronik_proto::v1;
-use tonic::{Request, Response};
+use futures::TryStreamExt;
+use tonic::{Request, Response, Streaming};
 
 use super::BrokerService;
-use crate::testing::fakes::RpcResult;
+use crate::testing::fakes::{Outgoing, RpcResult};
 
 #[tonic::async_trait]
 impl v1::groups_server::Groups for BrokerService {
+    type StreamCommitsStream = Outgoing<v1::StreamedCommitResponse>;
+
     async fn join_group(
         &self,
         request: Request<v1::JoinGroupRequest>,
@@ -88,18 +91,22 @@ impl v1::groups_server::Groups for BrokerService {
         &self,
         request: Request<v1::CommitOffsetsRequest>,
     ) -> RpcResult<v1::CommitOffsetsResponse> {
-        let results = request
-            .into_inner()
-            .offsets
-            .into_iter()
-            .map(|o| v1::OffsetCommitResult {
-                topic: o.topic,
-                partition: o.partition,
-                error: 0,
-            });
-        Ok(Response::new(v1::CommitOffsetsResponse {
-            results: results.collect(),
-        }))
+        Ok(Response::new(committed(request.into_inner())))
+    }
+
+    async fn stream_commits(
+        &self,
+        request: Request<Streaming<v1::StreamedCommitRequest>>,
+    ) -> RpcResult<Self::StreamCommitsStream> {
+        let state = self.state.clone();
+        let responses = request.into_inner().map_ok(move |request| {
+            *state.streamed_commits.lock() += 1;
+            v1::StreamedCommitResponse {
+                request_id: request.request_id,
+                outcome: request.commit.map(committed),
+            }
+        });
+        Ok(Response::new(Box::pin(responses)))
     }
 
     async fn fetch_offsets(
@@ -198,6 +205,20 @@ impl v1::groups_server::Groups for BrokerService {
             error: error.into(),
             results,
         }))
+    }
+}
+
+fn committed(request: v1::CommitOffsetsRequest) -> v1::CommitOffsetsResponse {
+    let result = |offset: v1::OffsetToCommit| v1::OffsetCommitResult {
+        error: match offset.metadata.as_str() {
+            "too large" => v1::GroupError::MetadataTooLarge.into(),
+            _ => v1::GroupError::None.into(),
+        },
+        topic: offset.topic,
+        partition: offset.partition,
+    };
+    v1::CommitOffsetsResponse {
+        results: request.offsets.into_iter().map(result).collect(),
     }
 }
 
