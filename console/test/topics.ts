@@ -138,6 +138,23 @@ async function retentionSteps() {
   });
 }
 
+async function failLookupsOfPalette() {
+  const lookups = /\/(v1\/stats\/topics\?|registry\/subjects$)/;
+  await page.route(lookups, (route) => route.fulfill({ status: 500, json: { detail: "it is broken" } }));
+  await page.keyboard.press("Control+k");
+  await page.keyboard.type("no such name");
+  await sees("Topics could not be searched: it is broken", dialog);
+  await sees("Subjects could not be searched: it is broken", dialog);
+  await dialog.getByText("Searching…").waitFor({ state: "detached" });
+  assert.equal(await dialog.getByText("Nothing matches.").count(), 0);
+  await page.unrouteAll();
+  await page.keyboard.press("Backspace");
+  await sees("Nothing matches.", dialog);
+  await dialog.getByRole("combobox").fill("Overview");
+  await page.keyboard.press("Enter");
+  await dialog.waitFor({ state: "hidden" });
+}
+
 export async function topicSteps() {
   await produceSteps();
 
@@ -159,6 +176,8 @@ export async function topicSteps() {
     await sees(/^orders$/, main.locator("h1"));
     await page.unrouteAll();
   });
+
+  await step("the palette does not report a failed lookup as no match", failLookupsOfPalette);
 
   await step("Escape keeps a typed schema", async () => {
     await visit("schemas");

@@ -1,14 +1,14 @@
 // Goes to a page, a topic, a group or a subject by a part of its name.
 
 import { useLayoutEffect, useState } from "preact/hooks";
-import { call } from "../api/client";
+import { call, messageOf } from "../api/client";
 import { useFresh } from "../api/poll";
 import { has } from "../api/session";
 import { WITHOUT_INTERNAL } from "../pages/topics";
 import { POLL_MS, registry } from "../registry/api";
 import { link } from "../router";
 import { closeDialog, Dialog } from "../ui/dialog";
-import { shown } from "../ui/parts";
+import { Notice, shown } from "../ui/parts";
 import { PAGES } from "./pages";
 
 /** Of each kind. */
@@ -16,14 +16,18 @@ const MATCHES_MAX = 6;
 
 const NAMES_POLL_MS = 5000;
 
+const failureOf = (kind: string, why: string) => `${kind} could not be searched: ${why}`;
+
 /** A list that fails does not hold back the other. */
 async function loadNames(search: string, signal: AbortSignal) {
   const query = { search, page_size: MATCHES_MAX };
+  const failures: string[] = [];
+  const failed = (kind: string) => (error: unknown) => void failures.push(failureOf(kind, messageOf(error)));
   const [ofTopics, ofGroups] = await Promise.all([
-    call("GET /v1/stats/topics", { query: { ...query, ...WITHOUT_INTERNAL } }, signal).catch(() => undefined),
-    call("GET /v1/groups", { query }, signal).catch(() => undefined),
+    call("GET /v1/stats/topics", { query: { ...query, ...WITHOUT_INTERNAL } }, signal).catch(failed("Topics")),
+    call("GET /v1/groups", { query }, signal).catch(failed("Groups")),
   ]);
-  return { search, topics: ofTopics?.topics ?? [], groups: ofGroups?.groups ?? [] };
+  return { search, topics: ofTopics?.topics ?? [], groups: ofGroups?.groups ?? [], failures: failures.sort() };
 }
 
 /** `isComplete` is false while a response for this text is missing. */
@@ -31,9 +35,11 @@ function useTargets(search: string) {
   const names = useFresh(search, (signal) => loadNames(search, signal), NAMES_POLL_MS).data;
   const { topics = [], groups = [] } = names ?? {};
   const isFound = (name: string) => name.toLowerCase().includes(search.toLowerCase());
-  // The registry filters only by prefix. Without the built-in one, the request fails.
+  // The registry filters only by prefix. Without the built-in one, its route is missing.
   const all = useFresh("subjects", (signal) => registry<string[]>("GET", ["subjects"], { signal }), POLL_MS);
   const subjects = all.data?.filter(isFound).slice(0, MATCHES_MAX) ?? [];
+  const failures = [...(names?.failures ?? [])];
+  if (all.error && !all.isMissing) failures.push(failureOf("Subjects", all.error));
   const pages = PAGES.filter((page) => has(page.needs ?? "read"));
   // The lists may still be the responses for an earlier text.
   const targets = [
@@ -44,7 +50,7 @@ function useTargets(search: string) {
   ]
     .filter(({ name }) => isFound(name))
     .slice(0, search ? undefined : 12);
-  return { targets, isComplete: names?.search === search && (all.data ?? all.error) !== undefined };
+  return { targets, failures, isComplete: names?.search === search && (all.data ?? all.error) !== undefined };
 }
 
 function go(href: string) {
@@ -54,7 +60,7 @@ function go(href: string) {
 
 export function Palette() {
   const [{ search, index, isEntered }, setState] = useState({ search: "", index: 0, isEntered: false });
-  const { targets, isComplete } = useTargets(search);
+  const { targets, failures, isComplete } = useTargets(search);
   // Enter waits for the matches, unless they cannot change the choice: pages come first, and the arrows were seen.
   const target = targets[index];
   const chosen = isEntered && (isComplete || index > 0 || target?.kind === "Page") ? target?.href : undefined;
@@ -89,7 +95,13 @@ export function Palette() {
           </div>
         ))}
       </div>
-      {targets.length === 0 && <p class="muted">{isComplete ? "Nothing matches." : "Searching…"}</p>}
+      {targets.length === 0 && !isComplete && <p class="muted">Searching…</p>}
+      {targets.length === 0 && isComplete && failures.length === 0 && <p class="muted">Nothing matches.</p>}
+      {failures.map((failure) => (
+        <Notice key={failure} tone="warn">
+          {failure}
+        </Notice>
+      ))}
       <small>
         <kbd>↑</kbd> <kbd>↓</kbd> choose, <kbd>Enter</kbd> opens. On a page, <kbd>/</kbd> filters and <kbd>r</kbd>{" "}
         refreshes.
