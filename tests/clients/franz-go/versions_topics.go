@@ -37,8 +37,17 @@ func (s *session) apiVersions(version int16) {
 	response := ask[*kmsg.ApiVersionsResponse](s, request, version)
 	expect(s, response, "error code", response.ErrorCode, 0)
 	expect(s, response, "number of APIs", len(response.ApiKeys), len(s.advertised))
-	// Monitors such as kminion show this guess. An exact version needs the APIs between Kafka's own brokers as well.
-	expect(s, response, "franz-go's guess", kversion.FromApiVersionsResponse(response).VersionGuess(), "at least v3.9")
+	// Monitors such as kminion show this guess. franz-go prefers "at least" its last release with ZooKeeper to any later
+	// release that does not match exactly, and an exact match needs APIs that Chronik does not serve.
+	versions := kversion.FromApiVersionsResponse(response)
+	expect(s, response, "franz-go's guess", versions.VersionGuess(), "at least v3.9")
+	unserved := kversion.SkipKeys(
+		4, 5, 6, 7, 27, 56, 57, 58, 67, 71, 72, // franz-go skips these by default.
+		80, 81, 94, // They change the members of Kafka's controller quorum.
+		83, 84, 85, 86, 87, // Kafka's brokers keep the state of share groups with them.
+		88, 89, 93, // They are for streams groups.
+	)
+	expect(s, response, "franz-go's guess for the served APIs", versions.VersionGuess(unserved), "v4.4")
 	for _, api := range response.ApiKeys {
 		what := "range of " + kmsg.NameForKey(api.ApiKey)
 		expect(s, response, what, versionRange{api.MinVersion, api.MaxVersion}, s.advertised[api.ApiKey])
