@@ -292,7 +292,7 @@ impl BrokerComponents {
             stop: stop.clone(),
         };
         let reconciler = ReplicaReconciler::new(reconcile_options)?;
-        let coordinator_resources = CoordinatorResources::new(shards.count(), memory.loads.clone());
+        let coordinator_resources = CoordinatorResources::new(shards.clone(), memory.loads.clone());
         let groups = Arc::new(GroupCoordinators::new(
             config.consumer_groups.clone(),
             coordinator_resources.clone(),

@@ -88,6 +88,8 @@ impl GroupCoordinators {
         };
         let (config, view) = (self.config.clone(), self.view.clone());
         let new = move || GroupTable::new(config.clone(), view.clone());
+        let shard = self.resources.shard_of(partition);
+        let _entered = shard.enter();
         self.hosted.start(partition, |tasks, stop| {
             let (coordinator, task) = CoordinatorHandle::new_with_task(options, log, new, stop);
             coordinator.spawn(tasks, task);

@@ -10,7 +10,10 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::task::Poll;
 
 use chronik_service::memory::MemoryPool;
+use chronik_service::shards::ShardRuntimes;
 use chronik_service::worker_pool::WorkerPool;
+use chronik_types::id::RaftGroupId;
+use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 
 /// Kafka's default of `group.coordinator.threads`.
@@ -24,6 +27,7 @@ pub struct CoordinatorResources {
     loading: WorkerPool,
     /// The memory for batches that loads have read and not replayed yet.
     pub(super) load_memory: MemoryPool,
+    shards: ShardRuntimes,
 }
 
 /// Where the task of one coordinator runs: on the shard, except from a call of `move_off_shard` until it next waits.
@@ -34,14 +38,21 @@ pub(super) struct TaskAffinity {
 }
 
 impl CoordinatorResources {
-    pub fn new(shard_count: usize, load_memory: MemoryPool) -> CoordinatorResources {
+    pub fn new(shards: ShardRuntimes, load_memory: MemoryPool) -> CoordinatorResources {
+        let shard_count = shards.count();
         let pool = |thread_count| WorkerPool::new(u16::try_from(thread_count).unwrap_or(u16::MAX));
         CoordinatorResources {
             serving: pool(shard_count.max(SERVING_THREADS_MIN)),
             // Loads follow a failure, when the shards need their cores most.
             loading: pool(shard_count.div_ceil(2).min(LOADING_THREADS_MAX)),
             load_memory,
+            shards,
         }
+    }
+
+    /// The shard of a partition's replica. A coordinator that runs there wakes no other thread for its appends.
+    pub(crate) fn shard_of(&self, partition: RaftGroupId) -> Handle {
+        self.shards.runtime_for_raft_group(partition.0)
     }
 
     /// Waits for the work that has a thread, and starts no more. Call this before the runtime ends.

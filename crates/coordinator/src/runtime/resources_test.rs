@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_service::memory::{MIB, MemoryPool};
+use chronik_service::shards::ShardRuntimes;
 use chronik_types::offset::Offset;
 use futures::FutureExt;
 use parking_lot::Mutex;
@@ -169,7 +170,7 @@ async fn a_load_that_is_cut_off_is_not_dropped_on_the_shard() {
     log.hold_reads();
     start(
         &log,
-        &CoordinatorResources::new(1, pool.clone()),
+        &CoordinatorResources::new(ShardRuntimes::default(), pool.clone()),
         &calls,
         PATIENT,
     );
@@ -215,7 +216,10 @@ async fn a_slow_step_delays_only_its_coordinator_and_what_gave_up_behind_it_neve
 #[tokio::test]
 async fn loads_wait_for_their_pool_and_a_short_one_passes_a_long_one() {
     let pool = MemoryPool::new(MIB);
-    let (resources, calls) = (CoordinatorResources::new(1, pool.clone()), Calls::default());
+    let (resources, calls) = (
+        CoordinatorResources::new(ShardRuntimes::default(), pool.clone()),
+        Calls::default(),
+    );
     let (long_log, short_log) = (log_of(20), log_of(1));
     long_log.hold_reads();
     let long = start(&long_log, &resources, &calls, PATIENT);

@@ -8,10 +8,11 @@
 mod rounds;
 
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_service::wake_filter::WakeFiltered;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::leadership::PartitionLeadership;
 use chronik_types::offset::Offset;
@@ -103,7 +104,8 @@ where
             // A load that is cut off is dropped, with its part of the state.
             self.shared.affinity.move_off_shard().await;
         };
-        tokio::pin!(lost);
+        let lost = pin!(lost);
+        let mut lost = WakeFiltered::new(lost);
         loop {
             *self.shared.requests.lock() = Err(CoordinatorError::Loading);
             let (queue, mut requests) = mpsc::channel(REQUESTS_MAX);
@@ -186,6 +188,8 @@ where
         let mut append: OptionalFuture<'_, AppendedRound> = None;
         let mut confirm: OptionalFuture<'_, ()> = None;
         let (mut received, mut worked) = (None, Duration::ZERO);
+        // Moving a timer to a later time costs much less than a new one.
+        let mut timer = pin!(sleep(SLEEP_MAX));
         loop {
             let began = Instant::now();
             let (idle, has_capacity) = {
@@ -210,6 +214,7 @@ where
                 continue;
             };
             let is_appending = append.is_some();
+            timer.as_mut().reset(Instant::now() + idle);
             let result = tokio::select! {
                 biased;
                 round = await_if_running(&mut append) => self.complete_round(round, &mut log_end).await,
@@ -220,7 +225,7 @@ where
                 () = await_if_running(&mut confirm) => Ok(()),
                 () = wait_for_request(requests, &mut received), if has_capacity => Ok(()),
                 () = self.shared.wake.notified() => Ok(()),
-                () = sleep(idle) => Ok(()),
+                () = &mut timer => Ok(()),
             };
             if let Err(reason) = result {
                 return reason;

@@ -8,13 +8,14 @@ pub(crate) mod wait;
 
 use bytes::Bytes;
 use chronik_service::memory::{MIB, MemoryPool};
+use chronik_service::shards::ShardRuntimes;
 use chronik_types::record_batch::{HEADER_SIZE, crc32c};
 
 use crate::runtime::CoordinatorResources;
 
 /// Those of the smallest broker.
 pub fn resources() -> CoordinatorResources {
-    CoordinatorResources::new(1, MemoryPool::new(4 * MIB))
+    CoordinatorResources::new(ShardRuntimes::default(), MemoryPool::new(4 * MIB))
 }
 
 /// The bytes with a checksum that is right again, so that the damage reaches the records.
