@@ -16,6 +16,7 @@ mod macos;
 mod mapping;
 mod portable;
 mod process;
+mod sockets;
 mod terminal;
 
 use std::fs::File;
@@ -31,6 +32,7 @@ pub use mapping::{HUGE_PAGE_BYTES, HugePage, is_cached};
 pub use process::{
     ProcessStats, Signal, Tie, host_name, open_files_limit, raise_open_files_limit, send_signal,
 };
+pub use sockets::is_at_end;
 pub use terminal::{SingleKeys, is_output_closed, unread_output_bytes};
 
 /// Whether this process uses the portable form. On Linux, tests select it with `CHRONIK_TEST_PORTABLE=1`.

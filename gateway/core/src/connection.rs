@@ -14,7 +14,7 @@ mod transport;
 mod writer;
 
 use std::future::{pending, ready};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -22,12 +22,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use chronik_security::address::rate_limit_address_of_host;
 use chronik_security::principal::{IdentitySource, Principal};
+use chronik_service::wake_filter::WakeFiltered;
 use chronik_tls::MaybeTlsStream;
 use futures::future::{BoxFuture, OptionFuture, lazy, poll_immediate};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::yield_now;
-use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
+use tokio::time::{Sleep, sleep, timeout};
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::config::policy::ListenerPolicy;
 use crate::dispatch;
@@ -141,13 +142,14 @@ impl AuthenticatedConnection {
 
     /// Serves the client until the connection ends, or until `drain`.
     pub async fn serve(self, drain: CancellationToken) -> DisconnectReason {
-        let access_ended = self.until_access_ends();
+        let access_ended = pin!(self.until_access_ends());
         let services = self.services;
         let limits = &services.config.limits;
         let (sender, from_reader) = mpsc::channel(limits.max_in_flight_requests);
         let progress = Arc::new(ConnectionProgress::default());
         let idle = Duration::from_millis(limits.connections_max_idle_ms);
         let bytes_units = limits.max_in_flight_bytes.div_ceil(UNIT).max(1);
+        let produce_state = Arc::<ProduceConnectionState>::default();
         let reader = RequestReader {
             frames: self.frames.after_login(
                 limits.socket_request_max_bytes,
@@ -157,7 +159,6 @@ impl AuthenticatedConnection {
             origin: self.origin,
             principal: self.principal,
             sasl: self.sasl,
-            produce_state: Arc::default(),
             shard_assignment: None,
             gate: QuotaGate::default(),
             to_writer: sender,
@@ -165,7 +166,11 @@ impl AuthenticatedConnection {
             in_flight_units_max: bytes_units,
             progress: progress.clone(),
             idle_timeout: idle,
+            read_timer: Box::pin(sleep(idle)),
             stuck_offsets: StuckProducerDetector::default(),
+            drained: watch_cancellation(&drain),
+            closing: watch_cancellation(produce_state.close_token()),
+            produce_state,
             drain,
             drain_grace: limits.drain_grace(),
         };
@@ -178,8 +183,11 @@ impl AuthenticatedConnection {
         };
         let mut writer = pin!(writer.run(from_reader));
         let served = async {
+            let reader = pin!(reader.run());
+            // Biased, because the writer looks for new requests only when it is polled.
             let end = tokio::select! {
-                end = reader.run() => end,
+                biased;
+                end = WakeFiltered::new(reader) => end,
                 end = &mut writer => return end,
             };
             if end.is_orderly() {
@@ -195,7 +203,7 @@ impl AuthenticatedConnection {
         // Biased, so that no request begins after a revocation.
         let end = tokio::select! {
             biased;
-            end = access_ended => end,
+            end = WakeFiltered::new(access_ended) => end,
             end = served => return end,
         };
         // A client that changes its own password could not ask again for the outcome.
@@ -243,10 +251,22 @@ struct RequestReader {
     in_flight_units_max: usize,
     progress: Arc<ConnectionProgress>,
     idle_timeout: Duration,
+    /// Kept between requests, like `drained` and `closing`, so that a request does not set up and remove three waits.
+    read_timer: Pin<Box<Sleep>>,
     stuck_offsets: StuckProducerDetector,
     drain: CancellationToken,
+    drained: CancellationWatch,
+    /// See `ProduceConnectionState::close_token`.
+    closing: CancellationWatch,
     /// Zero from the first request other than ApiVersions on.
     drain_grace: Duration,
+}
+
+/// Ready at every poll once its token is cancelled.
+type CancellationWatch = WakeFiltered<Pin<Box<WaitForCancellationFutureOwned>>>;
+
+fn watch_cancellation(token: &CancellationToken) -> CancellationWatch {
+    WakeFiltered::new(Box::pin(token.clone().cancelled_owned()))
 }
 
 impl RequestReader {
@@ -287,17 +307,20 @@ impl RequestReader {
                 .stuck_offsets
                 .read_timeout()
                 .unwrap_or(self.idle_timeout);
-            let next = tokio::select! {
-                next = timeout(read_timeout, self.frames.next_or_pause()) => next,
-                () = until_drain_grace_ends(&self.drain, self.drain_grace) => return Err(DisconnectReason::Drain),
-                () = self.produce_state.close_token().cancelled() => return Err(DisconnectReason::OutOfOrder),
-            };
-            match next {
-                Ok(frame) => return frame,
-                // A client that waits for a broker is not idle.
-                Err(_) if self.progress.in_flight_count.load(Ordering::Relaxed) > 0 => {}
-                Err(_) if self.stuck_offsets.record_read_timeout() => {}
-                Err(_) => return Err(DisconnectReason::Idle),
+            let deadline = tokio::time::Instant::now() + read_timeout;
+            self.read_timer.as_mut().reset(deadline);
+            tokio::select! {
+                biased;
+                () = until_drain_grace_ends(&mut self.drained, self.drain_grace) => return Err(DisconnectReason::Drain),
+                () = &mut self.closing => return Err(DisconnectReason::OutOfOrder),
+                next = self.frames.next_or_pause() => return next,
+                () = &mut self.read_timer => {}
+            }
+            // A client that waits for a broker is not idle.
+            if self.progress.in_flight_count.load(Ordering::Relaxed) == 0
+                && !self.stuck_offsets.record_read_timeout()
+            {
+                return Err(DisconnectReason::Idle);
             }
         }
     }
@@ -385,6 +408,7 @@ impl RequestReader {
         if self.origin.home_shard.shard() != before {
             yield_now().await;
             self.frames.move_to_current_shard();
+            self.read_timer = Box::pin(sleep(self.idle_timeout));
             // The writer may have been waiting for the socket. It is polled again, and then waits on this shard.
             yield_now().await;
         }
@@ -515,8 +539,8 @@ impl RequestReader {
 }
 
 /// Waits until the gateway stops, and then for `grace`.
-pub async fn until_drain_grace_ends(drain: &CancellationToken, grace: Duration) {
-    drain.cancelled().await;
+pub async fn until_drain_grace_ends(drained: impl Future<Output = ()>, grace: Duration) {
+    drained.await;
     if !grace.is_zero() {
         sleep(grace).await;
     }

@@ -9,12 +9,14 @@ mod proxy;
 
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd as _;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
 use chronik_security::principal::Principal;
 use chronik_service::tls::warn_if_exposed;
+use chronik_service::wake_filter::WakeFiltered;
 use chronik_telemetry::log_limit::LogLimit;
 use chronik_tls::{HandshakeFailureReason, MaybeTlsStream};
 use chronik_types::cluster_image::GatewayEndpoint;
@@ -177,9 +179,10 @@ impl ConnectionAcceptor {
             let connection = self.tracker.track_future(async move {
                 this.services.metrics.connections.inc();
                 listener_gauge.inc();
+                let stopped = pin!(this.stop.cancelled());
                 let end = tokio::select! {
                     end = this.serve(socket, &mut arrival) => end,
-                    () = this.stop.cancelled() => DisconnectReason::Drain,
+                    () = WakeFiltered::new(stopped) => DisconnectReason::Drain,
                 };
                 end.log_and_count(
                     &this.services,
@@ -255,8 +258,10 @@ impl ConnectionAcceptor {
         // Otherwise the socket takes bytes in steps of over 1 MB, and a slow consumer looks stuck.
         chronik_os::limit_unsent(socket.as_fd(), UNSENT_BYTES_MAX)?;
         let (mut slot, evicted) = self.pending_logins.register(arrival.client.ip());
-        let drained =
-            until_drain_grace_ends(&self.drain, self.services.config.limits.drain_grace());
+        let drained = until_drain_grace_ends(
+            self.drain.cancelled(),
+            self.services.config.limits.drain_grace(),
+        );
         tokio::select! {
             biased;
             admitted = self.admit(socket, arrival, &mut slot) => admitted,

@@ -4,17 +4,18 @@
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
+use std::os::fd::AsFd as _;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Poll, ready};
+use std::task::ready;
 
 use bytes::{Buf, Bytes, BytesMut};
 use chronik_tls::MaybeTlsStream;
 use futures::FutureExt as _;
 use futures::future::poll_immediate;
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
+use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _};
 use tokio::task::coop::unconstrained;
 use tokio::task::yield_now;
 
@@ -40,24 +41,19 @@ impl ReadHalf {
 
     /// Reads once, with buffer space for at least `capacity` bytes.
     pub async fn read(&mut self, buffer: &mut BytesMut, capacity: usize) -> io::Result<usize> {
-        poll_fn(|context| match &mut *self.0.lock() {
-            MaybeTlsStream::Plain(socket) => loop {
+        poll_fn(|context| {
+            let stream = &mut *self.0.lock();
+            if let MaybeTlsStream::Plain(socket) = stream {
                 ready!(socket.poll_read_ready(context))?;
-                buffer.reserve(capacity);
-                match socket.try_read_buf(buffer) {
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                    read => return Poll::Ready(read),
-                }
-            },
-            stream @ MaybeTlsStream::Tls(_) => {
-                buffer.reserve(capacity);
-                let read = pin!(stream.read_buf(buffer)).poll(context);
-                // An idle connection needs no buffer.
-                if buffer.is_empty() {
-                    *buffer = BytesMut::new();
-                }
-                read
             }
+            buffer.reserve(capacity);
+            // After a read that leaves space in the buffer, tokio waits for the socket and makes no further read.
+            let read = pin!(stream.read_buf(buffer)).poll(context);
+            // An idle connection needs no buffer.
+            if buffer.is_empty() {
+                *buffer = BytesMut::new();
+            }
+            read
         })
         .await
     }
@@ -65,17 +61,10 @@ impl ReadHalf {
     /// Whether the end of the stream has arrived and is next. In the socket, the closing alert of TLS looks like data,
     /// so TLS is read ahead, until `buffer` has `ahead` bytes.
     pub async fn check_for_eof(&mut self, buffer: &mut BytesMut, ahead: usize) -> bool {
-        // Unconstrained, because a task that has used up its turn would see nothing.
-        if !self.0.lock().is_tls() {
-            let peek = poll_fn(|context| {
-                self.0
-                    .lock()
-                    .socket()
-                    .poll_peek(context, &mut ReadBuf::new(&mut [0]))
-            });
-            let peeked = poll_immediate(unconstrained(peek)).await;
-            return matches!(peeked, Some(Ok(0) | Err(_)));
+        if let MaybeTlsStream::Plain(socket) = &*self.0.lock() {
+            return chronik_os::is_at_end(socket.as_fd());
         }
+        // Unconstrained, because a task that has used up its turn would see nothing.
         while buffer.len() < ahead {
             match poll_immediate(unconstrained(self.read(buffer, 1))).await {
                 None => break,
@@ -117,19 +106,18 @@ impl WriteHalf {
                 turn_bytes = 0;
                 yield_now().await;
             }
-            let mut offered = turn_bytes;
-            let slices: Vec<IoSlice<'_>> = pieces[at..]
-                .iter()
-                .take(IO_SLICES_MAX)
-                .take_while(|piece| {
-                    let fits = offered < YIELD_AFTER_BYTES;
-                    offered += piece.len();
-                    fits
-                })
-                .map(|piece| IoSlice::new(piece))
-                .collect();
             let mut written = poll_fn(|context| {
-                Pin::new(&mut *self.0.lock()).poll_write_vectored(context, &slices)
+                let (mut slices, mut count) = ([IoSlice::new(&[]); IO_SLICES_MAX], 0);
+                let mut offered = turn_bytes;
+                for (slice, piece) in slices.iter_mut().zip(&pieces[at..]) {
+                    if offered >= YIELD_AFTER_BYTES {
+                        break;
+                    }
+                    *slice = IoSlice::new(piece);
+                    offered += piece.len();
+                    count += 1;
+                }
+                Pin::new(&mut *self.0.lock()).poll_write_vectored(context, &slices[..count])
             })
             .await?;
             if written == 0 {

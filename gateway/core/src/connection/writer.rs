@@ -1,15 +1,19 @@
 //! Writes a connection's responses in the order of its requests.
 //!
-//! Invariant: a client that does not read its responses keeps their memory only while no other client waits for it.
+//! Invariants: a client that does not read its responses keeps their memory only while no other client waits for it.
+//! A new request wakes nothing: the connection's task polls the writer after the reader.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_telemetry::trace::TraceContext;
 use futures::future::poll_immediate;
 use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::TryRecvError;
 use tokio::time::{sleep, timeout};
 
 use super::transport::WriteHalf;
@@ -40,7 +44,7 @@ impl ResponseWriter {
         loop {
             let mut first = match next.take() {
                 Some(first) => first,
-                None => match requests.recv().await {
+                None => match next_request(&mut requests).await {
                     Some(first) => first,
                     None => return DisconnectReason::NoResponse("no more requests"),
                 },
@@ -98,14 +102,17 @@ impl ResponseWriter {
             has_records && memory.fetch.has_waiters()
                 || holds_request_memory && memory.requests.has_waiters()
         };
-        let write = timeout(
-            self.idle_timeout,
-            self.write.write_counted(&mut pieces, &written),
-        );
+        // Most writes end at once, and then no timer is made.
+        let is_stuck = async {
+            match timeout(self.idle_timeout, until_write_stalls(&written, is_awaited)).await {
+                Ok(()) => DisconnectReason::SlowClient,
+                Err(_) => DisconnectReason::Idle,
+            }
+        };
         tokio::select! {
             biased;
-            outcome = write => outcome.map_err(|_| DisconnectReason::Idle)??,
-            () = until_write_stalls(&written, is_awaited) => return Err(DisconnectReason::SlowClient),
+            outcome = self.write.write_counted(&mut pieces, &written) => outcome?,
+            end = is_stuck => return Err(end),
         }
         self.services.metrics.bytes_out.inc_by(size_bytes as u64);
         self.progress
@@ -120,6 +127,15 @@ impl ResponseWriter {
         }
         Ok(())
     }
+}
+
+/// Returns `None` after the reader has ended.
+async fn next_request(requests: &mut mpsc::Receiver<InFlightRequest>) -> Option<InFlightRequest> {
+    poll_fn(|_| match requests.try_recv() {
+        Err(TryRecvError::Empty) => Poll::Pending,
+        received => Poll::Ready(received.ok()),
+    })
+    .await
 }
 
 /// Completes when the client is stuck while its memory `is_awaited`.
@@ -194,7 +210,11 @@ impl ResponseBatch {
         self.size_bytes = pieces
             .iter()
             .fold(self.size_bytes, |sum, p| sum.saturating_add(p.len()));
-        self.pieces.append(&mut pieces);
+        if self.pieces.is_empty() {
+            self.pieces = pieces;
+        } else {
+            self.pieces.append(&mut pieces);
+        }
     }
 }
 
