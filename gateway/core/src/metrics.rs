@@ -185,11 +185,9 @@ impl Metrics {
 
     /// Counts one completed request.
     pub fn record_request(&self, api: Api, took: Duration, trace: Option<&TraceContext>) {
-        let at = Api::ALL.iter().position(|other| *other == api);
-        if let Some(per_api) = at.and_then(|at| self.per_api.get(at)) {
-            per_api.requests.inc();
-            per_api.seconds.observe_traced(took.as_secs_f64(), trace);
-        }
+        let per_api = &self.per_api[api as usize];
+        per_api.requests.inc();
+        per_api.seconds.observe_traced(took.as_secs_f64(), trace);
     }
 
     /// Counts the response if it has an error code.

@@ -17,7 +17,7 @@ mod stream;
 mod unary_channels;
 mod window;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -33,6 +33,7 @@ use chronik_service::shards::ShardRuntimes;
 use chronik_types::cluster_image::{Broker, ClusterImage, Partition};
 use chronik_types::group_index::RaftGroupIndex;
 use chronik_types::id::BrokerId;
+use chronik_types::id_map::IdMap;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
@@ -229,7 +230,7 @@ pub struct LeaderRouter {
     shards: ShardRuntimes,
     links: ArcSwap<BrokerLinks>,
     /// Leaders that brokers reported and that the image does not show yet, by Raft group.
-    hints: RwLock<HashMap<u64, LeaderHint>>,
+    hints: RwLock<IdMap<u64, LeaderHint>>,
     controller_availability: ControllerAvailability,
     leader_probes: leader_probes::LeaderProbeQueue,
     groups: Mutex<RaftGroupIndex>,
@@ -462,7 +463,7 @@ impl LeaderRouter {
         }
     }
 
-    fn read_lock_hints(&self) -> parking_lot::RwLockReadGuard<'_, HashMap<u64, LeaderHint>> {
+    fn read_lock_hints(&self) -> parking_lot::RwLockReadGuard<'_, IdMap<u64, LeaderHint>> {
         self.hints.read()
     }
 

@@ -4,7 +4,6 @@
 //! was certainly not sent. When the stream breaks, every request that was sent and has no response ends with an unknown
 //! outcome. The bundle's window bounds in-flight data.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,6 +13,7 @@ use std::time::Duration;
 
 use chronik_client::rpc::ServiceChannel;
 use chronik_proto::PRODUCE_WINDOW_HEADER;
+use chronik_types::id_map::IdMap;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::Counter;
@@ -95,7 +95,7 @@ pub struct BrokerStream<T: StreamProtocol> {
     number: u64,
     queue: mpsc::Sender<QueuedRequest<T>>,
     /// `None` once the stream has broken.
-    in_flight: Mutex<Option<HashMap<u64, AwaitedResponse<T>>>>,
+    in_flight: Mutex<Option<IdMap<u64, AwaitedResponse<T>>>>,
     pub(super) shared: Arc<SharedStreamState>,
     next_request_id: AtomicU64,
     requests: Counter,
@@ -228,7 +228,7 @@ impl<T: StreamProtocol> BrokerStream<T> {
 
     /// A number that rises with each request. `None` while one is in flight.
     pub(super) fn request_count_if_idle(&self) -> Option<u64> {
-        let is_idle = self.lock_in_flight().as_ref().is_none_or(HashMap::is_empty);
+        let is_idle = self.lock_in_flight().as_ref().is_none_or(IdMap::is_empty);
         is_idle.then(|| self.next_request_id.load(Ordering::Relaxed))
     }
 
@@ -237,7 +237,7 @@ impl<T: StreamProtocol> BrokerStream<T> {
         self.next_request_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn lock_in_flight(&self) -> MutexGuard<'_, Option<HashMap<u64, AwaitedResponse<T>>>> {
+    fn lock_in_flight(&self) -> MutexGuard<'_, Option<IdMap<u64, AwaitedResponse<T>>>> {
         self.in_flight.lock()
     }
 
@@ -331,7 +331,7 @@ impl<T: StreamProtocol> OpenedStream<T> {
         let broker_stream = Arc::new(BrokerStream {
             number: peer.stream_counter.fetch_add(1, Ordering::Relaxed),
             queue: self.queue,
-            in_flight: Mutex::new(Some(HashMap::new())),
+            in_flight: Mutex::new(Some(IdMap::default())),
             shared,
             next_request_id: AtomicU64::new(1),
             requests: peer.metrics.streams.requests(T::NAME, is_bulk),

@@ -6,11 +6,11 @@
 //! the window is reserved for responsive partitions, however many others are stalled, and a sixteenth for their small
 //! requests.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use chronik_types::id_map::IdMap;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
@@ -81,6 +81,12 @@ impl ByteSemaphore {
         if left < self.units_max / 2 {
             return None;
         }
+        self.try_acquire(bytes)
+    }
+
+    /// Overtakes no waiter, since those take all permits that are free.
+    fn try_acquire(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let units = self.units_for_bytes(bytes);
         self.free.clone().try_acquire_many_owned(units).ok()
     }
 }
@@ -91,7 +97,7 @@ fn window_units_for_bytes(bytes: usize) -> usize {
 
 /// The windows of the partitions that have requests.
 struct PartitionWindows {
-    by_group: Mutex<HashMap<u64, PartitionWindow>>,
+    by_group: Mutex<IdMap<u64, PartitionWindow>>,
     units_max: usize,
 }
 
@@ -140,7 +146,7 @@ impl PartitionWindow {
 }
 
 impl PartitionWindows {
-    fn lock(&self) -> MutexGuard<'_, HashMap<u64, PartitionWindow>> {
+    fn lock(&self) -> MutexGuard<'_, IdMap<u64, PartitionWindow>> {
         self.by_group.lock()
     }
 }
@@ -276,7 +282,11 @@ impl InFlightWindow {
         bytes: usize,
         mut partition_permits: Vec<PartitionPermit>,
     ) -> Result<WindowPermit, WindowClosed> {
-        let taken = self.acquire_bytes(bytes, &partition_permits).await?;
+        let taken = match self.general.try_acquire(bytes) {
+            Some(taken) => taken,
+            // Boxed, so that other requests do not need more memory for it.
+            None => Box::pin(self.wait_for_bytes(bytes, &partition_permits)).await?,
+        };
         partition_permits
             .iter_mut()
             .for_each(PartitionPermit::mark_in_flight);
@@ -286,7 +296,7 @@ impl InFlightWindow {
         })
     }
 
-    async fn acquire_bytes(
+    async fn wait_for_bytes(
         &self,
         bytes: usize,
         partition_permits: &[PartitionPermit],

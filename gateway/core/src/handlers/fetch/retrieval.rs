@@ -22,6 +22,7 @@ use chronik_proto::v1;
 use chronik_telemetry::trace::RequestSpan;
 use chronik_types::cluster_image::Topic;
 use chronik_types::id::BrokerId;
+use chronik_types::id_map::IdMap;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
@@ -99,7 +100,7 @@ pub struct FetchOperation<'a> {
     /// Sorted by fetch order. Partitions that are woken during a round stay at the end until the round is over.
     partitions: Vec<PartitionFetchState>,
     /// The index into `partitions`, by Raft group.
-    index_by_raft_group: HashMap<u64, usize>,
+    index_by_raft_group: IdMap<u64, usize>,
     /// The partitions that no broker is asked for, with their errors.
     refused: Vec<CompletedPartition>,
     /// Set only in the first round. Later ones name their partitions, and leave the brokers' sessions as they are.
@@ -155,7 +156,7 @@ impl<'a> FetchOperation<'a> {
             params,
             denied: HashMap::new(),
             partitions: Vec::new(),
-            index_by_raft_group: HashMap::new(),
+            index_by_raft_group: IdMap::default(),
             refused: Vec::new(),
             has_lost_session: false,
             memory,

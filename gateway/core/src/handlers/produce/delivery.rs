@@ -18,7 +18,7 @@ use chronik_proto::v1;
 use chronik_telemetry::trace::RequestSpan;
 use chronik_types::cluster_image::{self, Partition};
 use chronik_types::id::BrokerId;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until};
 
 use self::confirm::UnconfirmedBatch;
 use super::pipeline::{PipelineDecision, PipelineRequest, SequencePosition, StreamRoute};
@@ -212,27 +212,52 @@ impl ProduceOperation {
         slot_indexes: &[SlotIndex],
         call: impl Future<Output = Result<T, CallError>>,
     ) -> Result<T, CallError> {
-        tokio::pin!(call);
-        let mut was_replaced = self.started_at.elapsed() >= STALE_REQUEST_AGE
-            && self.are_leaders_replaced(slot_indexes);
+        self.wait_until(None, slot_indexes, call).await
+    }
+
+    /// Like `wait_unless_leader_replaced`, with a deadline. A call that ends at once costs no timer.
+    async fn wait_until<T>(
+        &self,
+        deadline: Option<Instant>,
+        slot_indexes: &[SlotIndex],
+        call: impl Future<Output = Result<T, CallError>>,
+    ) -> Result<T, CallError> {
+        tokio::select! {
+            biased;
+            outcome = call => outcome,
+            why = self.until_replaced_or_late(deadline, slot_indexes) => Err(CallError::UnknownOutcome(why.to_owned())),
+        }
+    }
+
+    /// Returns why the wait has ended.
+    async fn until_replaced_or_late(
+        &self,
+        deadline: Option<Instant>,
+        slot_indexes: &[SlotIndex],
+    ) -> &'static str {
+        let mut now = Instant::now();
+        let mut was_replaced =
+            now - self.started_at >= STALE_REQUEST_AGE && self.are_leaders_replaced(slot_indexes);
         loop {
             let interval = if was_replaced {
                 REPLACED_LEADER_WAIT
-            } else if ELECTION_TIME.contains(&self.started_at.elapsed()) {
+            } else if ELECTION_TIME.contains(&(now - self.started_at)) {
                 ELECTION_CHECK_INTERVAL
             } else {
                 REPLACED_CHECK_INTERVAL
             };
-            if let Ok(outcome) = timeout(interval, &mut call).await {
-                return outcome;
+            let check_at = now + interval;
+            let last = deadline.filter(|deadline| *deadline <= check_at);
+            sleep_until(last.unwrap_or(check_at)).await;
+            if last.is_some() {
+                return "no response in time";
             }
             let is_replaced = self.are_leaders_replaced(slot_indexes);
             // Checked twice, so that a broker that hands over leadership in an orderly way has had a moment to respond.
             if was_replaced && is_replaced {
-                let why = "another broker leads by now";
-                return Err(CallError::UnknownOutcome(why.to_owned()));
+                return "another broker leads by now";
             }
-            was_replaced = is_replaced;
+            (was_replaced, now) = (is_replaced, Instant::now());
         }
     }
 

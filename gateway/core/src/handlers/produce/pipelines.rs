@@ -3,6 +3,7 @@
 //! Invariant: a failure is forgotten only with the connection.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -40,10 +41,10 @@ impl ProducePipelines {
     /// Adds a request, in the order of the connection.
     pub fn enter(&self, key: &PipelineKey, request: &PipelineRequest) -> PipelineDecision {
         let mut table = self.table.lock();
-        if !table.contains_key(key) {
-            table.insert(detached_key(key), PipelineEntry::default());
-        }
-        let entry = table.get_mut(key).expect("it was added if it was missing");
+        let entry = match table.get_mut(key) {
+            Some(entry) => entry,
+            None => table.entry(detached_key(key)).or_default(),
+        };
         entry.has_waiter = false;
         let decision = entry.pipeline.enter(request);
         if matches!(decision, PipelineDecision::RefuseAndClose(_)) || table.len() > PIPELINES_MAX {
@@ -53,23 +54,19 @@ impl ProducePipelines {
     }
 
     /// Removes a request, because its response is about to be sent to the client. Returns the code to send.
-    pub fn leave(
-        &self,
-        key: &PipelineKey,
-        request: &PipelineRequest,
-        code: ErrorCode,
-    ) -> ErrorCode {
+    pub fn leave(&self, key: PipelineKey, request: &PipelineRequest, code: ErrorCode) -> ErrorCode {
         let mut table = self.table.lock();
-        let entry = table
-            .get_mut(key)
-            .expect("a pipeline stays while requests have no response");
+        let Entry::Occupied(mut occupied) = table.entry(key) else {
+            panic!("a pipeline stays while requests have no response");
+        };
+        let entry = occupied.get_mut();
         let code = entry.pipeline.leave(request, code);
         entry.is_flowing =
             code == ErrorCode::None && (entry.has_waiter || entry.pipeline.in_flight_count() > 0);
         if entry.has_waiter {
             self.request_left.notify_waiters();
         } else if entry.pipeline.is_in_initial_state() {
-            table.remove(key);
+            occupied.remove();
         }
         code
     }
@@ -146,7 +143,7 @@ mod tests {
                 pipelines.enter(&key, &request),
                 PipelineDecision::Refuse(code)
             );
-            pipelines.leave(&key, &request, code);
+            pipelines.leave(key, &request, code);
         }
         assert!(pipelines.close_token.is_cancelled());
     }

@@ -2,15 +2,12 @@
 //!
 //! Invariant: a partition that was sent and has no response is reported as an error.
 
-use std::collections::BTreeMap;
-
 use chronik_proto::v1;
 use chronik_proto::v1::PartitionError;
 use chronik_types::id::BrokerId;
-use tokio::time::timeout_at;
 
 use super::{InFlightProduce, PartitionSlot, ProduceOperation, SlotIndex};
-use crate::error::{CallError, ErrorCode, produce_call_error, produce_error};
+use crate::error::{ErrorCode, produce_call_error, produce_error};
 use crate::handlers::produce::LEADERS_FROM;
 use crate::handlers::produce::partition_response::{node_endpoints, to_partition_response};
 use crate::metrics::ErrorLabels;
@@ -46,10 +43,9 @@ impl ProduceOperation {
             deadline,
         } in pending
         {
-            let outcome = self.wait_unless_leader_replaced(&slot_indexes, pending_response.wait());
-            let outcome = timeout_at(deadline, outcome)
-                .await
-                .unwrap_or_else(|_| Err(CallError::UnknownOutcome("no answer in time".to_owned())));
+            let outcome = self
+                .wait_until(Some(deadline), &slot_indexes, pending_response.wait())
+                .await;
             match outcome {
                 Ok(response) => self.accept_response(&slot_indexes, response),
                 Err(error) => self.fail_partitions(&slot_indexes, produce_call_error(&error)),
@@ -58,14 +54,10 @@ impl ProduceOperation {
     }
 
     fn accept_response(&mut self, slot_indexes: &[SlotIndex], response: v1::ProduceResponse) {
-        let mut results: BTreeMap<u64, v1::PartitionProduceResult> = response
-            .partitions
-            .into_iter()
-            .map(|result| (result.raft_group_id, result))
-            .collect();
+        let mut results = response.partitions.into_iter().peekable();
         for (topic, at) in slot_indexes {
             let slot = &mut self.topics[*topic].slots[*at];
-            match results.remove(&slot.raft_group_id) {
+            match results.next_if(|result| result.raft_group_id == slot.raft_group_id) {
                 Some(result) => {
                     self.context
                         .services
@@ -99,7 +91,7 @@ impl ProduceOperation {
                 } = *self.slot_mut(slot_index);
                 let Some(request) = entered else { continue };
                 let pipelines = &self.produce_state.pipelines;
-                let final_code = pipelines.leave(&self.pipeline_key(slot_index), &request, error);
+                let final_code = pipelines.leave(self.pipeline_key(slot_index), &request, error);
                 // Ending the connection now saves the client the attempt that its pipeline would refuse.
                 if request.sequence.is_none()
                     && self.is_retried_on_same_connection(slot_index, error)

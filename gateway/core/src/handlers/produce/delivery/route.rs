@@ -3,10 +3,9 @@
 //!
 //! Invariant: a partition that cannot be sent has the reason in its slot.
 
-use std::collections::HashSet;
-
 use chronik_types::cluster_image::Partition;
 use chronik_types::id::BrokerId;
+use chronik_types::id_map::IdSet;
 use chronik_types::record_batch::{BatchHeader, InvalidBatch};
 
 use super::{PartitionSlot, PartitionsByBroker, ProduceOperation, RoutedRecords, TopicSlots};
@@ -40,7 +39,7 @@ impl ProduceOperation {
         let transaction_error = transaction.as_ref().err().copied();
         self.transaction = transaction.unwrap_or_default();
         let mut by_broker = PartitionsByBroker::new();
-        let mut seen = HashSet::new();
+        let mut seen = IdSet::default();
         for (topic_at, topic) in request.topics.into_iter().enumerate() {
             let refused = self.topic_refusal(&topic.topic, transaction_error);
             self.topics.push(TopicSlots {
