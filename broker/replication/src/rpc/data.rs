@@ -20,6 +20,7 @@ use std::time::Duration;
 use chronik_proto::v1::data_server::Data;
 use chronik_proto::{LINK_HEADER, PRODUCE_WINDOW_HEADER, v1};
 use chronik_service::memory::MemoryPool;
+use chronik_service::wake_filter::WakeFiltered;
 use chronik_storage::Storage;
 use chronik_telemetry::rpc::start_server_span;
 use chronik_types::epoch::LeaderEpoch;
@@ -357,7 +358,8 @@ const REQUESTS_PER_POLL: usize = 64;
 /// A bidirectional stream without a task of its own. Each poll for a response also reads requests, starts them in order
 /// and drives the ones in flight.
 struct RequestResponseStream<S: StreamHandler, I> {
-    incoming: I,
+    /// Each response polls this stream several times, and a look at the connection takes its lock.
+    incoming: WakeFiltered<I>,
     /// Waits for memory. Requests behind it are not read meanwhile.
     next: Option<S::Request>,
     handler: S,
@@ -366,10 +368,10 @@ struct RequestResponseStream<S: StreamHandler, I> {
     ended: bool,
 }
 
-impl<S: StreamHandler, I> RequestResponseStream<S, I> {
+impl<S: StreamHandler, I: Unpin> RequestResponseStream<S, I> {
     fn new(incoming: I, handler: S) -> Self {
         RequestResponseStream {
-            incoming,
+            incoming: WakeFiltered::new(incoming),
             next: None,
             handler,
             in_flight: FuturesUnordered::new(),

@@ -8,9 +8,8 @@
 mod attempt;
 mod session;
 
-use std::collections::HashMap;
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -19,10 +18,12 @@ use chronik_proto::v1;
 use chronik_telemetry::SpanKind;
 use chronik_telemetry::trace::{self, TraceContext};
 use chronik_types::id::RaftGroupId;
+use chronik_types::id_map::IdMap;
+use chronik_types::offset::Offset;
 use chronik_types::record_batch;
-use futures::StreamExt;
+use futures::future::{OptionFuture, select_all};
 use tokio::sync::{Notify, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use self::attempt::FetchAttempt;
 use self::session::ActiveFetchSession;
@@ -45,14 +46,13 @@ pub const MAX_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// One gateway's fetch stream.
 pub struct FetchStreamHandler {
-    source: FetchContext,
+    source: Arc<FetchContext>,
     sessions: FetchSessionCache,
-    running: HashMap<u64, Arc<FetchSignal>>,
+    running: IdMap<u64, Arc<FetchSignal>>,
     shares: Box<dyn ShareFetchStream>,
 }
 
 /// What a fetch reads from.
-#[derive(Clone)]
 pub struct FetchContext {
     pub replicas: ReplicaRegistry,
     /// State of the links to other brokers.
@@ -84,9 +84,9 @@ impl FetchStreamHandler {
         shares: Box<dyn ShareFetchStream>,
     ) -> FetchStreamHandler {
         FetchStreamHandler {
-            source,
+            source: Arc::new(source),
             sessions,
-            running: HashMap::new(),
+            running: IdMap::default(),
             shares,
         }
     }
@@ -150,7 +150,7 @@ impl StreamHandler for FetchStreamHandler {
 
 /// Serves one fetch.
 async fn serve_fetch(
-    source: FetchContext,
+    source: Arc<FetchContext>,
     request_id: u64,
     mut start: v1::FetchStart,
     mut session: Option<ActiveFetchSession>,
@@ -160,7 +160,11 @@ async fn serve_fetch(
     let mut span = trace::span(context.as_ref(), "broker.fetch", SpanKind::Server);
     let max_wait = Duration::from_millis(start.max_wait_ms.into()).min(MAX_WAIT_MAX);
     let deadline = Instant::now() + max_wait;
+    let mut timer = pin!(sleep_until(deadline));
     let mut registrations: Vec<WatermarkSubscription> = Vec::new();
+    if session.is_none() && is_waiting_at_ends(&source.replicas, &start) {
+        registrations = subscribe_to_watermarks(&source.replicas, &start, &signal);
+    }
     let is_empty = session.is_none() && start.partitions.is_empty();
     loop {
         if let Some(session) = &mut session {
@@ -192,18 +196,32 @@ async fn serve_fetch(
         if let Some(session) = &mut session {
             session.mark_caught_up_not_due(attempt.results());
         } else if registrations.is_empty() {
-            // Most fetches return records at once and need no registration. Read again after registering: an advance
-            // since the last read has not woken this fetch.
+            // Read again after registering: an advance since the last read has not woken this fetch.
             registrations = subscribe_to_watermarks(&source.replicas, &start, &signal);
             continue;
         }
-        let mut downloads = attempt.into_downloads();
+        let downloads = attempt.into_downloads();
+        let downloaded = (!downloads.is_empty()).then(|| select_all(downloads));
         // The next round checks whether the deadline has passed or a partition has changed.
         tokio::select! {
-            _ = tokio::time::timeout_at(deadline, signal.notify.notified()) => {}
-            Some(()) = downloads.next() => {}
+            biased;
+            () = signal.notify.notified() => {}
+            () = &mut timer => {}
+            Some(_) = OptionFuture::from(downloaded) => {}
         }
     }
+}
+
+/// Whether the fetch is about to wait. Others return records at once, and need no registration.
+fn is_waiting_at_ends(replicas: &ReplicaRegistry, start: &v1::FetchStart) -> bool {
+    let isolation = ReadIsolation::new(start.read_committed);
+    let is_at_end = |partition: &v1::PartitionFetch| {
+        let replica = replicas.get(RaftGroupId(partition.raft_group_id));
+        replica.is_some_and(|replica| {
+            replica.read_limits().for_isolation(isolation) == Offset(partition.fetch_offset)
+        })
+    };
+    start.max_wait_ms > 0 && start.min_bytes > 0 && start.partitions.iter().all(is_at_end)
 }
 
 fn record_fetch_traffic(replicas: &ReplicaRegistry, partitions: &[v1::PartitionFetchResult]) {

@@ -5,7 +5,7 @@
 //! one, at its timeout at the latest.
 
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
@@ -19,8 +19,9 @@ use chronik_telemetry::trace::{self, RequestSpan, TraceContext};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
+use futures::future::{Either, select};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::PollSemaphore;
 
 use super::StreamHandler;
@@ -253,6 +254,7 @@ async fn collect_response(
     bytes: BytesInFlight,
 ) -> v1::ProduceResponse {
     let mut partitions = Vec::with_capacity(started.len());
+    let mut timer = pin!(sleep_until(deadline));
     for one in started {
         let result = match one {
             PartitionAppend::UnknownPartition { raft_group_id } => {
@@ -264,7 +266,11 @@ async fn collect_response(
                 PartitionWireError::from_replica_error(&replica, &error),
             ),
             PartitionAppend::Waiting { replica, outcome } => {
-                match outcome.await_with_deadline(deadline).await {
+                let outcome = match select(outcome, timer.as_mut()).await {
+                    Either::Left((outcome, _)) => outcome,
+                    Either::Right(_) => Err(AppendError::TimedOut),
+                };
+                match outcome {
                     Ok(appended) => v1::PartitionProduceResult {
                         raft_group_id: replica.group_id().0,
                         base_offset: appended.base_offset.0,

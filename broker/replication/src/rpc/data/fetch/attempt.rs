@@ -4,7 +4,6 @@
 //! Invariant: the records stay within the fetch's limit, except for the first batch, which could otherwise block a
 //! client for ever. Nothing is read for a partition that gets no bytes.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,11 +11,11 @@ use chronik_proto::v1;
 use chronik_storage::LocatedBatches;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;
+use chronik_types::id_map::IdMap;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
-use futures::stream::FuturesUnordered;
 
 use super::{FetchContext, MAX_BYTES_MAX, epoch_end_to_wire};
 use crate::memory::fetch::{FetchReservation, READ_MIN_BYTES};
@@ -25,7 +24,7 @@ use crate::rpc::data::aborted::without_aborted;
 use crate::rpc::error::{PartitionWireError, known_leader};
 
 /// Each ends when a partition's records have come from the bucket.
-type Downloads = FuturesUnordered<BoxFuture<'static, ()>>;
+type Downloads = Vec<BoxFuture<'static, ()>>;
 
 pub struct FetchAttempt<'a> {
     source: &'a FetchContext,
@@ -47,7 +46,7 @@ pub struct FetchAttempt<'a> {
     /// Reserved from the first search of the disk on.
     memory: Option<FetchReservation>,
     /// What searches have found for later partitions, by index.
-    located: HashMap<usize, Option<LocatedBatches>>,
+    located: IdMap<usize, Option<LocatedBatches>>,
     search_count: usize,
     pending_disk_reads: Vec<(PartitionRead, ReadResult, Arc<LocatedBatches>)>,
 }
@@ -78,7 +77,7 @@ impl<'a> FetchAttempt<'a> {
             beyond_log_end: Vec::new(),
             downloads: Downloads::new(),
             memory: None,
-            located: HashMap::new(),
+            located: IdMap::default(),
             search_count: 0,
             pending_disk_reads: Vec::new(),
         }
@@ -131,7 +130,9 @@ impl<'a> FetchAttempt<'a> {
         if !self.pending_disk_reads.is_empty() {
             Box::pin(self.read_disk()).await;
         }
-        self.confirm_out_of_range().await;
+        if !self.beyond_log_end.is_empty() {
+            Box::pin(self.confirm_out_of_range()).await;
+        }
         if let Some((index, size)) = self.withheld {
             self.partitions[index].withheld_bytes = u32::try_from(size).unwrap_or(u32::MAX);
         }

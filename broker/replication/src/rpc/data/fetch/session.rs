@@ -5,7 +5,7 @@
 //! that was last reported to the gateway. It was watched before that read, so any later change makes it due again. Each
 //! id is used once, so a gateway can continue a session only if it has received all of its responses.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use chronik_proto::v1;
 use chronik_service::memory::{MemoryPool, PoolReservation};
 use chronik_types::id::RaftGroupId;
+use chronik_types::id_map::IdMap;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -56,7 +57,7 @@ struct SessionPartitions {
     /// The partitions by position. The bytes of a response are shared out in this order.
     slots: BTreeMap<u64, CachedPartition>,
     /// The position of each partition, by Raft group id.
-    positions: HashMap<u64, u64>,
+    positions: IdMap<u64, u64>,
     last_position: u64,
     due: BTreeSet<u64>,
     changes: Arc<ChangedPartitions>,
@@ -109,7 +110,7 @@ impl FetchSessionCache {
                 drop(self.take(&start.replaced_session_id));
                 let mut partitions = SessionPartitions {
                     slots: BTreeMap::new(),
-                    positions: HashMap::new(),
+                    positions: IdMap::default(),
                     last_position: 0,
                     due: BTreeSet::new(),
                     changes: Arc::default(),
