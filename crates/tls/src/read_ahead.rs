@@ -9,12 +9,10 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-const BUFFER_BYTES: usize = 64 * 1024;
-
 pub(crate) struct ReadAheadSocket {
     pub socket: TcpStream,
-    /// Off during the handshake, so that an unknown peer gets no buffer.
-    pub is_enabled: bool,
+    /// 0 during the handshake, so that an unknown peer gets no buffer.
+    pub buffer_bytes: usize,
     /// Allocated after a read that filled the caller's buffer.
     buffer: Vec<u8>,
     taken: usize,
@@ -24,7 +22,7 @@ impl ReadAheadSocket {
     pub(crate) fn new(socket: TcpStream) -> Self {
         Self {
             socket,
-            is_enabled: false,
+            buffer_bytes: 0,
             buffer: Vec::new(),
             taken: 0,
         }
@@ -40,8 +38,8 @@ impl AsyncRead for ReadAheadSocket {
         let this = self.get_mut();
         if this.buffer.capacity() == 0 {
             ready!(Pin::new(&mut this.socket).poll_read(context, out))?;
-            if this.is_enabled && out.remaining() == 0 {
-                this.buffer.reserve_exact(BUFFER_BYTES);
+            if out.remaining() == 0 {
+                this.buffer.reserve_exact(this.buffer_bytes);
             }
             return Poll::Ready(Ok(()));
         }

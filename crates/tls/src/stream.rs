@@ -15,6 +15,11 @@ use tokio::net::TcpStream;
 use crate::read_ahead::ReadAheadSocket;
 use crate::{HandshakeError, HandshakeFailureReason, X509Certificate};
 
+/// The most that one system call reads or writes, and that a connection holds in each direction while it is busy.
+const BUFFER_BYTES: usize = 64 * 1024;
+/// Services have few connections. This takes a piece of a fetch response or of an append whole, with its headers.
+const SERVICE_BUFFER_BYTES: usize = 320 * 1024;
+
 /// With TLS, written bytes may stay in a buffer until `flush`.
 #[derive(Debug)]
 pub enum MaybeTlsStream {
@@ -75,9 +80,8 @@ impl MaybeTlsStream {
 
 impl TlsStream {
     pub(crate) fn new(
-        mut inner: tokio_rustls::TlsStream<ReadAheadSocket>,
+        inner: tokio_rustls::TlsStream<ReadAheadSocket>,
     ) -> Result<Self, HandshakeError> {
-        inner.get_mut().0.is_enabled = true;
         let mut stream = Self {
             inner,
             peer: None,
@@ -91,6 +95,16 @@ impl TlsStream {
                 )
             };
             stream.peer = Some(X509Certificate::parse(leaf.clone()).ok_or_else(unreadable)?);
+        }
+        let buffer_bytes = match stream.peer.as_ref().and_then(X509Certificate::role) {
+            Some(_) => SERVICE_BUFFER_BYTES,
+            None => BUFFER_BYTES,
+        };
+        stream.inner.get_mut().0.buffer_bytes = buffer_bytes;
+        let limit = Some(buffer_bytes);
+        match &mut stream.inner {
+            tokio_rustls::TlsStream::Client(inner) => inner.get_mut().1.set_buffer_limit(limit),
+            tokio_rustls::TlsStream::Server(inner) => inner.get_mut().1.set_buffer_limit(limit),
         }
         Ok(stream)
     }
