@@ -7,6 +7,7 @@
 //! Only the principal that began a session can use or end it.
 
 pub mod broker_sessions;
+pub mod open_poll;
 pub mod partition;
 mod session_partitions;
 

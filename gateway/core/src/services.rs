@@ -36,6 +36,7 @@ use crate::controllers::ControllerClient;
 use crate::controllers::producer_ids::ProducerIdAllocator;
 use crate::error::{CallError, ErrorCode, admin_call_error, admin_error};
 use crate::fetch_sessions::FetchSessions;
+use crate::fetch_sessions::open_poll::OpenPolls;
 use crate::leader_router::LeaderRouter;
 use crate::memory::GatewayMemory;
 use crate::memory::fetch::MemoryQueuePosition;
@@ -119,6 +120,7 @@ pub struct ClientConnection {
     /// Whether that fetch met a batch that was larger than its broker's share.
     pub fetched_large_batches: AtomicBool,
     pub memory_queue_position: MemoryQueuePosition,
+    pub open_polls: OpenPolls,
     pub share_sessions: ShareSessions,
     /// What the audit log names in place of the Kafka API.
     pub audited_action: Option<&'static str>,
@@ -195,6 +197,7 @@ impl ClientConnection {
             last_fetched_bytes: AtomicUsize::new(0),
             fetched_large_batches: AtomicBool::new(false),
             memory_queue_position: MemoryQueuePosition::default(),
+            open_polls: OpenPolls::default(),
             share_sessions: ShareSessions::default(),
             audited_action: None,
         }

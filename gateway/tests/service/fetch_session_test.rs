@@ -39,6 +39,24 @@ impl Consumer {
         consumer
     }
 
+    /// Returns after two fetches with records of broker 2, which have left a long poll at broker 1 open. That poll
+    /// responds when `released` is cancelled.
+    async fn with_open_poll() -> Consumer {
+        let mut consumer = Consumer::start().await;
+        consumer.next.max_wait_ms = 60_000;
+        consumer.cluster.brokers[1].set_records(93, batch_with_headers(&[]));
+        *consumer.cluster.brokers[0].state.holds_fetches.lock() = true;
+        assert_eq!(consumer.poll().await, [(3, 0, true)]);
+        let broker = consumer.cluster.brokers[0].state.clone();
+        until("broker 1 has the poll", async || {
+            !broker.fetches.lock().is_empty()
+        })
+        .await;
+        assert_eq!(consumer.poll().await, [(3, 0, true)]);
+        *broker.holds_fetches.lock() = false;
+        consumer
+    }
+
     /// Index and error code of each partition in the response, and whether it has records.
     async fn poll(&mut self) -> Vec<(i32, i16, bool)> {
         let response = self.client.call(&self.next, 11).await;
@@ -178,6 +196,59 @@ async fn the_quiet_partitions_of_a_broker_that_does_not_answer_get_errors() {
         [0, 1, 2].map(|index| (index, 0, false))
     );
     assert_eq!(consumer.sent(), ["-[] +[]", "begin [90, 91, 92]"]);
+}
+
+#[tokio::test]
+async fn a_long_poll_at_a_quiet_broker_serves_several_fetches() {
+    let mut consumer = Consumer::with_open_poll().await;
+    let brokers = &consumer.cluster.brokers;
+    brokers[1].state.records.lock().clear();
+    brokers[0].set_records(91, batch_with_headers(&[]));
+    brokers[0].state.released.cancel();
+    assert_eq!(consumer.poll().await, [(1, 0, true)]);
+    assert_eq!(consumer.sent(), ["-[] +[]"]);
+}
+
+#[tokio::test]
+async fn records_of_an_open_poll_are_dropped_and_read_again_if_the_client_has_changed_its_request()
+{
+    let mut consumer = Consumer::with_open_poll().await;
+    let brokers = &consumer.cluster.brokers;
+    let broker = brokers[0].state.clone();
+    brokers[1].state.records.lock().clear();
+    brokers[0].set_records(91, batch_with_headers(&[]));
+    broker.released.cancel();
+    consumer.seek(&[0], 5);
+    assert_eq!(consumer.poll().await, [(1, 0, true)]);
+    // A broker that is late with the old response gets a new session.
+    let sent = consumer.sent();
+    assert!(
+        sent == ["-[] +[]", "-[] +[90, 91]"] || sent == ["-[] +[]", "begin [90, 91, 92]"],
+        "{sent:?}"
+    );
+    let kept = broker.session.lock().clone().unwrap();
+    assert_eq!((kept[0].raft_group_id, kept[0].fetch_offset), (90, 5));
+}
+
+#[tokio::test]
+async fn a_broker_that_does_not_end_an_open_poll_gets_a_full_request() {
+    let mut consumer = Consumer::with_open_poll().await;
+    consumer.next.max_wait_ms = 0;
+    assert_eq!(consumer.poll().await, [(3, 0, true)]);
+    assert_eq!(consumer.sent(), ["-[] +[]", "begin [90, 91, 92]"]);
+}
+
+#[tokio::test]
+async fn an_open_poll_gives_its_memory_back_with_its_connection() {
+    let Consumer {
+        cluster, client, ..
+    } = Consumer::with_open_poll().await;
+    assert!(cluster.used_bytes("fetch").await >= 64 * 1024);
+    drop(client);
+    until("the memory is free", async || {
+        cluster.used_bytes("fetch").await == 0
+    })
+    .await;
 }
 
 /// A quota changes that limit from one fetch to the next.

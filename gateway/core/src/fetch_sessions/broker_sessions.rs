@@ -54,6 +54,8 @@ enum BrokerSessionState {
     #[default]
     Empty,
     AwaitingResponse,
+    /// The last fetch has not waited for the response (`open_poll`). The next one continues that request, or ends it.
+    LeftOpen,
     Established,
 }
 
@@ -61,7 +63,7 @@ impl BrokerFetchSessions {
     /// Whether the broker has a session that the next request can continue.
     pub fn can_continue(&self, broker_id: BrokerId) -> bool {
         let session = self.by_broker.get(&broker_id);
-        session.is_some_and(|session| session.state == BrokerSessionState::Established)
+        session.is_some_and(BrokerFetchSession::can_continue)
     }
 
     pub fn parked_count(&self) -> usize {
@@ -70,17 +72,11 @@ impl BrokerFetchSessions {
 
     /// Parks a partition if its client has read all of it, and its broker needs no update about it.
     pub fn try_park(&mut self, key: &PartitionKey, slot: &CachedPartition) -> bool {
-        let (Some(kept), Some([high_watermark, last_stable_offset, _])) =
-            (slot.at_broker, slot.last_sent)
-        else {
+        let Some(kept) = slot.at_broker else {
             return false;
         };
-        let end = match self.conditions.read_committed {
-            true => last_stable_offset,
-            false => high_watermark,
-        };
         // A broker does not report again the records that did not fit into a response.
-        if !kept.is_current || kept.has_moved || slot.params.fetch_offset < end {
+        if !kept.is_current || kept.has_moved || !slot.is_at_end(self.conditions.read_committed) {
             return false;
         }
         let session = self.by_broker.get_mut(&kept.broker_id);
@@ -127,6 +123,20 @@ impl BrokerFetchSession {
         self.state == BrokerSessionState::AwaitingResponse
     }
 
+    /// The id with which the request that was left open has continued the session.
+    pub fn open_poll_id(&self) -> Option<&Bytes> {
+        (self.state == BrokerSessionState::LeftOpen).then_some(&self.id)
+    }
+
+    pub fn leave_open(&mut self) {
+        self.state = BrokerSessionState::LeftOpen;
+    }
+
+    /// Whether the next request removes partitions.
+    pub fn has_forgotten(&self) -> bool {
+        !self.forgotten.is_empty()
+    }
+
     pub fn parked_raft_groups(&self) -> impl ExactSizeIterator<Item = u64> {
         self.parked.keys().copied()
     }
@@ -158,9 +168,9 @@ impl BrokerFetchSession {
     /// order.
     pub fn begin_request(&mut self, start: &mut v1::FetchStart) {
         let forgotten = std::mem::take(&mut self.forgotten);
-        if std::mem::replace(&mut self.state, BrokerSessionState::AwaitingResponse)
-            == BrokerSessionState::Established
-        {
+        let continues = self.can_continue();
+        self.state = BrokerSessionState::AwaitingResponse;
+        if continues {
             start.session = Some(v1::FetchSessionChange {
                 session_id: self.id.clone(),
                 forgotten,
@@ -194,9 +204,7 @@ impl BrokerFetchSession {
         if is_last {
             self.last_added = (slot.fetch_order, group);
         }
-        let is_current = kept.is_some_and(|kept| {
-            kept.is_current && kept.from_follower == partition_fetch.from_follower
-        });
+        let is_current = kept.is_some_and(|kept| kept.is_current_for(&partition_fetch));
         match &mut start.session {
             _ if is_current => {}
             Some(change) => change.partitions.push(partition_fetch),
@@ -216,6 +224,13 @@ impl BrokerFetchSession {
         // Copy the id: the original is a slice that would keep the whole response in memory.
         self.id = Bytes::copy_from_slice(session_id);
         self.state = BrokerSessionState::Established;
+    }
+
+    fn can_continue(&self) -> bool {
+        matches!(
+            self.state,
+            BrokerSessionState::Established | BrokerSessionState::LeftOpen
+        )
     }
 
     fn wake_all(&mut self) -> Vec<PartitionKey> {

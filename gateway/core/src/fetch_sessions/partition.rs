@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use chronik_proto::v1;
 use chronik_types::id::BrokerId;
 
 use crate::protocol::fetch::FetchPartitionResponse;
@@ -64,6 +65,28 @@ pub struct CompletedPartition {
     pub response: FetchPartitionResponse,
     /// What the broker's session has last reported. The response may be from a later request.
     pub reported: Option<FetchWatermarks>,
+}
+
+impl CachedPartition {
+    /// Whether the client asks for what follows the end that it was last sent.
+    pub fn is_at_end(&self, read_committed: bool) -> bool {
+        self.last_sent
+            .is_some_and(|[high_watermark, last_stable_offset, _]| {
+                let end = if read_committed {
+                    last_stable_offset
+                } else {
+                    high_watermark
+                };
+                self.params.fetch_offset >= end
+            })
+    }
+}
+
+impl BrokerSessionEntry {
+    /// Whether a request to the broker may leave the partition out.
+    pub fn is_current_for(&self, request: &v1::PartitionFetch) -> bool {
+        self.is_current && self.from_follower == request.from_follower
+    }
 }
 
 impl RequestedPartition {

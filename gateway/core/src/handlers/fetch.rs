@@ -65,7 +65,7 @@ pub async fn handle(
             None => resolve::authorize_topic(&context, READ_TOPIC, snapshot, key),
         });
     }
-    retrieval.run(&context.origin.memory_queue_position).await;
+    retrieval.run(&context.origin).await;
     let last = &context.origin.last_fetched_bytes;
     last.store(retrieval.largest_response_bytes(), Ordering::Relaxed);
     let large = &context.origin.fetched_large_batches;

@@ -5,10 +5,11 @@
 //! outcome. The bundle's window bounds in-flight data.
 
 use std::fmt;
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::task::{self, Poll};
+use std::task::{self, Poll, ready};
 use std::time::Duration;
 
 use chronik_client::rpc::ServiceChannel;
@@ -257,24 +258,32 @@ impl<T: StreamProtocol> BrokerStream<T> {
 
 impl<T: StreamProtocol> PendingResponse<T> {
     pub async fn wait(&mut self) -> Result<T::Response, CallError> {
-        let response = (&mut self.receiver).await;
-        self.is_complete = true;
-        response.map_err(|_| CallError::UnknownOutcome("the stream to the broker broke".to_owned()))
+        poll_fn(|context| self.poll_response(context)).await
     }
 
-    /// Calling the result makes the broker respond now, with what it has.
-    pub fn early_finish_callback(&self) -> impl Fn() + use<T> {
-        let (broker_stream, request_id) = (self.stream.clone(), self.request_id);
-        move || broker_stream.finish_early(request_id)
+    pub fn poll_response(
+        &mut self,
+        context: &mut task::Context<'_>,
+    ) -> Poll<Result<T::Response, CallError>> {
+        let response = ready!(Pin::new(&mut self.receiver).poll(context));
+        self.is_complete = true;
+        let broken = |_| CallError::UnknownOutcome("the stream to the broker broke".to_owned());
+        Poll::Ready(response.map_err(broken))
+    }
+
+    /// Makes the broker respond now, with what it has.
+    pub fn finish_early(&self) {
+        if self.receiver.is_empty() {
+            self.stream.finish_early(self.request_id);
+        }
     }
 }
 
 impl<T: StreamProtocol> Drop for PendingResponse<T> {
     fn drop(&mut self) {
-        if self.is_complete {
-            return;
+        if !self.is_complete {
+            self.finish_early();
         }
-        self.stream.finish_early(self.request_id);
     }
 }
 

@@ -4,6 +4,7 @@
 //! Invariants: the less memory is free, the fewer bytes a fetch asks the brokers for. Only a batch that is larger than
 //! that waits for memory, and its fetch holds none meanwhile. So the pool is overdrawn by one response at most, apart
 //! from `UNRESERVED_FETCH_BYTES` for each fetch and broker. A client that waits for new records reserves nothing.
+//! The long polls that stay open between fetches take at most a quarter of the pool.
 
 use std::time::Duration;
 
@@ -17,6 +18,8 @@ use crate::memory::ranked_pool::{MemoryReservation, QueueTicket, RankedPool};
 pub const UNRESERVED_FETCH_BYTES: usize = 64 * 1024;
 /// A fetch gets at most this part of the memory that is free, so that some is left for the next one.
 const FREE_MEMORY_DIVISOR: usize = 8;
+/// Long polls stay open only while no more than this part of the pool is in use. Their clients may never come back.
+const OPEN_POLLS_DIVISOR: usize = 4;
 /// The shortest wait for memory. A client that asks for no wait would otherwise never be in the queue.
 const WAIT_MIN: Duration = Duration::from_millis(500);
 
@@ -55,6 +58,17 @@ impl FetchMemory {
     pub(crate) fn try_add(&mut self, bytes: usize) -> bool {
         let total = self.bytes().saturating_add(bytes);
         bytes <= UNRESERVED_FETCH_BYTES || !self.0.pool().has_waiters() && self.0.try_grow(total)
+    }
+
+    pub(crate) fn can_spare_for_open_polls(&self, bytes: usize) -> bool {
+        let pool = self.0.pool();
+        let used_bytes = pool.size_bytes().saturating_sub(pool.free_bytes());
+        used_bytes + bytes <= pool.size_bytes() / OPEN_POLLS_DIVISOR
+    }
+
+    /// A share of its own, which outlives this fetch.
+    pub(crate) fn reserve_for_open_poll(&self, bytes: usize) -> FetchMemory {
+        FetchMemory(self.0.pool().force_reserve(bytes))
     }
 
     /// Gives back what it has, and waits until it gets `bytes`. Returns whether it has them.

@@ -68,6 +68,10 @@ impl RankedPool {
         }))
     }
 
+    pub fn size_bytes(&self) -> usize {
+        self.0.pool.size_bytes()
+    }
+
     pub fn free_bytes(&self) -> usize {
         self.0.pool.free_bytes()
     }

@@ -10,6 +10,8 @@
 //! memory only for clients that use it (`memory::fetch`).
 
 mod byte_limits;
+mod collection;
+mod open_polls;
 mod response;
 mod routes;
 mod sessions;
@@ -23,27 +25,24 @@ use chronik_telemetry::trace::RequestSpan;
 use chronik_types::cluster_image::Topic;
 use chronik_types::id::BrokerId;
 use chronik_types::id_map::IdMap;
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
 
 use self::byte_limits::BrokerByteLimits;
+use self::collection::SentFetch;
 use crate::error::ErrorCode;
 use crate::fetch_sessions::FetchSessionContext;
+use crate::fetch_sessions::open_poll::OpenPoll;
 use crate::fetch_sessions::partition::{CompletedPartition, FetchWatermarks, RequestedPartition};
-use crate::leader_router::{BULK_BYTES, BrokerLink, FetchTraffic, PendingResponse, StreamKey};
-use crate::memory::fetch::{FetchMemory, MemoryQueuePosition};
+use crate::leader_router::{BULK_BYTES, BrokerLink, StreamKey};
+use crate::memory::fetch::FetchMemory;
 use crate::metadata_cache::CachedMetadata;
 use crate::protocol::fetch::FetchPartitionResponse;
 use crate::protocol::produce::TopicKey;
-use crate::services::GatewayServices;
+use crate::services::{ClientConnection, GatewayServices};
 
 /// Brokers respond when the wait is over. If one has not responded this much later, the gateway checks whether it still
 /// leads.
 const RESPONSE_GRACE: Duration = Duration::from_secs(1);
-/// How much longer a busy broker may take. Clients wait longer, and would have to fetch the same records again.
-const BUSY_BROKER_WAIT_MAX: Duration = Duration::from_secs(20);
-const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// One round each for a nearby follower, the leader, and the broker that leads by now.
 const ROUNDS_MAX: usize = 3;
 
@@ -106,6 +105,8 @@ pub struct FetchOperation<'a> {
     /// Set only in the first round. Later ones name their partitions, and leave the brokers' sessions as they are.
     uses_sessions: bool,
     has_lost_session: bool,
+    /// At first those that the previous fetch has left, and in the end those for the next one.
+    open_polls: Vec<OpenPoll>,
     memory: FetchMemory,
     /// The size up to which a broker's response in this round needs no further memory.
     covered_bytes: usize,
@@ -159,6 +160,7 @@ impl<'a> FetchOperation<'a> {
             index_by_raft_group: IdMap::default(),
             refused: Vec::new(),
             has_lost_session: false,
+            open_polls: Vec::new(),
             memory,
             covered_bytes: 0,
             received_bytes: 0,
@@ -184,7 +186,8 @@ impl<'a> FetchOperation<'a> {
 
     /// Requests the partitions from brokers until each has the response of a replica that can serve it, or until the
     /// rounds are used up.
-    pub async fn run(&mut self, queue_position: &MemoryQueuePosition) {
+    pub async fn run(&mut self, origin: &ClientConnection) {
+        self.open_polls = origin.open_polls.take();
         let deadline = Instant::now() + self.params.max_wait;
         let mut due = self.fetch.take_due_partitions();
         if self.uses_sessions {
@@ -200,13 +203,16 @@ impl<'a> FetchOperation<'a> {
             }
             self.uses_sessions = false;
             if self.partitions.iter().any(|one| one.withheld_bytes > 0) {
-                Box::pin(self.fetch_withheld(queue_position, deadline)).await;
+                Box::pin(self.fetch_withheld(&origin.memory_queue_position, deadline)).await;
             }
             // After the last round, errors stay for the client.
             if round == ROUNDS_MAX || !self.reroute_failed() {
-                return;
+                break;
             }
         }
+        origin
+            .open_polls
+            .store(std::mem::take(&mut self.open_polls));
     }
 
     /// Whether the client should get its response at once, because there are records or an error.
@@ -217,18 +223,21 @@ impl<'a> FetchOperation<'a> {
         !self.refused.is_empty() || self.partitions.iter().any(is_news)
     }
 
+    fn limit_wait(&self, wait: Duration) -> Duration {
+        match self.has_records_or_error() {
+            true => Duration::ZERO,
+            false => wait,
+        }
+    }
+
     /// Requests all pending partitions from their brokers.
     async fn run_round(&mut self, wait: Duration) {
         self.sort_by_fetch_order();
-        let mut requests = self.route_pending();
+        let mut requests = self.route_and_end_outdated_polls(wait).await;
         if self.uses_sessions {
             self.add_parked_partition_requests(&mut requests);
         }
-        let wait = if self.has_records_or_error() {
-            Duration::ZERO
-        } else {
-            wait
-        };
+        let wait = self.limit_wait(wait);
         let deadline = Instant::now() + wait + RESPONSE_GRACE;
         let broker_count = requests.len().max(1);
         let withheld = requests
@@ -241,6 +250,15 @@ impl<'a> FetchOperation<'a> {
         for mut broker_fetch in requests.into_values() {
             let mut start = self.build_request(wait, min_bytes, share(broker_fetch.withheld_bytes));
             self.add_partitions_to_request(&mut broker_fetch, &mut start);
+            if let Some(open) = self.take_open_poll(broker_fetch.link.broker_id) {
+                pending.push(SentFetch::new(
+                    broker_fetch,
+                    open.response,
+                    Some(open.request),
+                ));
+                continue;
+            }
+            let poll = (broker_count > 1).then(|| self.describe_poll(&broker_fetch, &start));
             let (stream_key, size) = (self.stream_key(&broker_fetch), request_size_bytes(&start));
             let request = |request_id| v1::FetchRequest {
                 request_id,
@@ -251,7 +269,9 @@ impl<'a> FetchOperation<'a> {
                 .fetch
                 .begin_request(stream_key, size, request);
             match timeout_at(deadline, begun).await {
-                Ok(Ok(response)) => pending.push((broker_fetch, response)),
+                Ok(Ok(response)) => {
+                    pending.push(SentFetch::new(broker_fetch, response, poll.flatten()))
+                }
                 Ok(Err(_)) | Err(_) => {
                     self.fail_partitions(&broker_fetch.partition_indexes);
                     if self.uses_sessions {
@@ -311,70 +331,6 @@ impl<'a> FetchOperation<'a> {
             // On the shard of its partition, a long poll is woken without a second thread. Other fetches are spread.
             raft_group_id: self.single_raft_group(broker_fetch).filter(|_| !is_bulk),
             is_bulk,
-        }
-    }
-
-    /// Waits for the first broker's response, ends the long polls at the others, and collects what all of them have.
-    async fn collect_responses(
-        &mut self,
-        pending: Vec<(BrokerFetch, PendingResponse<FetchTraffic>)>,
-        deadline: Instant,
-    ) {
-        let polls = Vec::from_iter(
-            pending
-                .iter()
-                .map(|(_, pending_response)| pending_response.early_finish_callback()),
-        );
-        let requested = pending.iter().flat_map(|(one, _)| &one.partition_indexes);
-        let mut requested: Vec<usize> = requested.copied().collect();
-        let mut first_woken = self.partitions.len();
-        // Partitions that no response mentions stay failed.
-        self.fail_partitions(&requested);
-        let mut responses: FuturesUnordered<_> = pending
-            .into_iter()
-            .enumerate()
-            .map(|(number, (one, mut pending_response))| async move {
-                (number, one, pending_response.wait().await)
-            })
-            .collect();
-        let last_deadline = deadline + BUSY_BROKER_WAIT_MAX;
-        let mut check_at = deadline - RESPONSE_GRACE / 2;
-        let mut is_first = true;
-        loop {
-            let (number, one, outcome) = match timeout_at(check_at, responses.next()).await {
-                Ok(Some(pending_response)) => pending_response,
-                Ok(None) => return,
-                Err(_) => {
-                    // A broker is late, and may have lost the leadership of parked partitions too.
-                    if self.uses_sessions {
-                        self.wake_all_partitions();
-                        requested.extend(first_woken..self.partitions.len());
-                        first_woken = self.partitions.len();
-                    }
-                    let has_follower = requested
-                        .iter()
-                        .any(|at| self.partitions[*at].request.from_follower);
-                    let limit = if is_first && !has_follower {
-                        last_deadline
-                    } else {
-                        deadline
-                    };
-                    if !self.are_leaders_unchanged(&requested) || check_at >= limit {
-                        return;
-                    }
-                    check_at += LEADER_CHECK_INTERVAL;
-                    continue;
-                }
-            };
-            if let Ok(response) = outcome {
-                self.apply_session_response(&one, &response);
-                self.accept_response(response);
-            }
-            if std::mem::take(&mut is_first) {
-                for (_, finish) in polls.iter().enumerate().filter(|(n, _)| *n != number) {
-                    finish();
-                }
-            }
         }
     }
 

@@ -2,7 +2,7 @@
 //! partitions that a fetch turns out to need.
 //!
 //! Invariant: a session changes only what a fetch costs. The client gets the response that it would get if every
-//! partition were read, and a session that a broker has lost gives it no error.
+//! partition were read, apart from `open_polls`, and a session that a broker has lost gives it no error.
 
 use std::ops::Range;
 
@@ -94,8 +94,8 @@ impl FetchOperation<'_> {
             broker_fetch.link.broker_id,
             &mut self.fetch.broker_sessions.by_broker,
         );
-        // One partition alone gains nothing from a new session.
-        if self.uses_sessions && broker_fetch.partition_indexes.len() > 1 {
+        // A client with one partition gains nothing from a new session.
+        if self.uses_sessions && self.fetch.partition_count > 1 {
             sessions.entry(broker_id).or_insert_with(|| {
                 self.services.metrics.full_fetches.inc();
                 BrokerFetchSession::default()
@@ -219,7 +219,7 @@ impl FetchOperation<'_> {
 
     /// Adds partitions that were parked, as if their broker had responded without naming them. Returns their indexes in
     /// `partitions`.
-    fn add_woken_partitions(&mut self, parked: Vec<PartitionKey>) -> Range<usize> {
+    pub(super) fn add_woken_partitions(&mut self, parked: Vec<PartitionKey>) -> Range<usize> {
         let first = self.partitions.len();
         self.add_partitions(self.fetch.look_up_woken_partitions(parked));
         for state in &mut self.partitions[first..] {
@@ -256,15 +256,28 @@ impl FetchOperation<'_> {
 impl PartitionFetchState {
     /// Gives the partition the offsets that its broker has last reported, if those are known.
     fn fill_last_reported_offsets(&mut self, read_committed: bool) {
-        let slot = &self.partition.cached;
-        let is_current = slot.at_broker.is_some_and(|kept| kept.is_current);
-        self.reported = slot.last_sent.filter(|_| is_current);
-        if let Some([high_watermark, last_stable_offset, log_start_offset]) = self.reported {
+        self.reported = self.last_reported_offsets();
+        if self.reported.is_some() {
+            self.fill_last_sent_offsets(read_committed);
+        }
+    }
+
+    /// Gives the partition the offsets that its client was last sent, so that the response leaves it out.
+    pub(super) fn fill_last_sent_offsets(&mut self, read_committed: bool) {
+        self.reported = self.last_reported_offsets();
+        let last_sent = self.partition.cached.last_sent;
+        if let Some([high_watermark, last_stable_offset, log_start_offset]) = last_sent {
             self.response = super::empty_partition_response(self.response.index, read_committed);
             self.response.high_watermark = high_watermark;
             self.response.last_stable_offset = last_stable_offset;
             self.response.log_start_offset = log_start_offset;
         }
+    }
+
+    fn last_reported_offsets(&self) -> Option<FetchWatermarks> {
+        let slot = &self.partition.cached;
+        let is_current = slot.at_broker.is_some_and(|kept| kept.is_current);
+        slot.last_sent.filter(|_| is_current)
     }
 }
 
