@@ -240,12 +240,12 @@ impl v1::data_server::Data for BrokerService {
                         let _ = sender.send(Ok(service.shared(id, share))).await;
                     }
                     v1::fetch_request::Kind::Start(mut start) => {
+                        let is_held = *service.state.holds_fetches.lock();
                         service.state.fetches.lock().push(start.clone());
                         let changed = service.in_session(&mut start);
                         let finish = CancellationToken::new();
                         polls.insert(id, finish.clone());
                         let (service, sender) = (service.clone(), sender.clone());
-                        let is_held = *service.state.holds_fetches.lock();
                         tokio::spawn(async move {
                             if is_held {
                                 service.state.released.cancelled().await;
