@@ -57,9 +57,12 @@ impl Membership {
 
     /// The highest index that a quorum has, given the last index of each voter.
     pub(crate) fn quorum_index(&self, last_of: impl Fn(ReplicaId) -> Option<u64>) -> Option<u64> {
-        let indexes = self.voter_sets.iter().flatten().map(|id| last_of(*id));
-        let of_quorum = indexes.filter(|index| self.has_quorum(|voter| last_of(voter) >= *index));
-        of_quorum.max().flatten()
+        let of_majority = |set: &BTreeSet<ReplicaId>| {
+            let mut indexes = Vec::from_iter(set.iter().map(|voter| last_of(*voter)));
+            indexes.sort_unstable();
+            indexes.into_iter().nth_back(set.len() / 2).flatten()
+        };
+        self.voter_sets.iter().map(of_majority).min().flatten()
     }
 
     /// The next membership on the way to these voters and members. It has them if that is safe. Otherwise it is joint,
@@ -73,5 +76,40 @@ impl Membership {
         let shared = shared.filter(|_| !self.voter_sets.contains(voters));
         let sets = shared.into_iter().chain([voters]).cloned().collect();
         Membership::new(sets, members.iter().copied())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::id::BrokerId;
+
+    use super::*;
+
+    #[test]
+    fn the_quorum_index_is_the_highest_that_has_a_quorum() {
+        let id = |broker| ReplicaId {
+            broker_id: BrokerId(broker),
+            incarnation: 0,
+        };
+        let all: [&[&[i32]]; 6] = [
+            &[],
+            &[&[]],
+            &[&[0]],
+            &[&[0, 1]],
+            &[&[0, 1, 2, 3]],
+            &[&[0, 1, 2], &[2, 3]],
+        ];
+        for (sets, logs) in all
+            .into_iter()
+            .flat_map(|sets| (0..256_u64).map(move |logs| (sets, logs)))
+        {
+            let sets = sets.iter().map(|set| set.iter().copied().map(id).collect());
+            let membership = Membership::new(sets.collect(), []);
+            // Two bits for each voter's log.
+            let last_of = |voter: ReplicaId| ((logs >> (2 * voter.broker_id.0)) & 3).checked_sub(1);
+            let has_quorum =
+                |index: &u64| membership.has_quorum(|voter| last_of(voter) >= Some(*index));
+            assert_eq!(membership.quorum_index(last_of), (0..3).rfind(has_quorum));
+        }
     }
 }
