@@ -24,6 +24,8 @@ use super::link_window::{SendAllowance, WindowShare};
 
 /// The connection closes if more messages than this are queued. The link's budget limits appends earlier.
 const MESSAGES_MAX: usize = 262_144;
+/// A frame with more messages grows as it is filled.
+const RESERVED_MESSAGES_MAX: usize = 64;
 const RECEIPT: Message = Message::Receipt(v1::PeerReceipt {});
 
 /// The connection that the queue belonged to is gone, or the peer does not read.
@@ -161,7 +163,7 @@ impl QueueState {
 
     /// `None` if nothing may be sent now.
     fn take_frame(&mut self, writer: &Waker, now: Instant) -> Option<v1::PeerFrame> {
-        let mut messages = Vec::new();
+        let mut messages = Vec::with_capacity(self.message_count().min(RESERVED_MESSAGES_MAX));
         let mut add = |message| {
             messages.push(v1::PeerMessage {
                 message: Some(message),

@@ -22,6 +22,7 @@ use super::PeerTransport;
 use super::codec::{self, InvalidPeerMessage};
 use super::connection::ReplicationSession;
 use super::link::PeerLink;
+use super::session_window::SessionWindow;
 use crate::replica::raft::entry::{PartitionAppendRequest, batch_bytes};
 use crate::replica::raft::network::{OutboundSession, RaftNetworkError};
 use crate::throttle::ThrottleTicket;
@@ -31,6 +32,8 @@ pub struct LeaderSession {
     peers: PeerTransport,
     link: Arc<PeerLink>,
     wire: ReplicationSession,
+    /// The link's, as of the last append.
+    window: SessionWindow,
     /// Oldest first.
     in_flight: VecDeque<InFlightAppend>,
     in_flight_bytes: usize,
@@ -68,6 +71,7 @@ impl LeaderSession {
     ) -> LeaderSession {
         LeaderSession {
             peers,
+            window: link.session_window(),
             link,
             wire,
             in_flight: VecDeque::new(),
@@ -80,8 +84,8 @@ impl LeaderSession {
 
     /// If it does not fit, the next response frees space in the window, and wakes the replica.
     fn fits_window(&self, size: usize) -> bool {
-        let window = self.link.session_window();
-        window.allows(self.in_flight.len() + 1, self.in_flight_bytes + size)
+        self.window
+            .allows(self.in_flight.len() + 1, self.in_flight_bytes + size)
     }
 
     /// Ready when no append waits to be sent.
@@ -121,8 +125,7 @@ impl LeaderSession {
             sent_at: Instant::now(),
             _permit: permit,
             _catch_up_memory: memory.filter(|held| {
-                held.pool().is_same_pool(&self.link.catch_up_memory)
-                    && self.link.session_window().is_near
+                held.pool().is_same_pool(&self.link.catch_up_memory) && self.window.is_near
             }),
         });
         Poll::Ready(())
@@ -131,7 +134,7 @@ impl LeaderSession {
     /// How long the next append must wait for more entries, or a learner's for the throttle.
     fn send_delay(&self, is_voter: bool) -> Option<Duration> {
         let gathering = self.in_flight.back().and_then(|last| {
-            let pause = (self.link.session_window()).linger(self.in_flight.len(), last.size)?;
+            let pause = self.window.linger(self.in_flight.len(), last.size)?;
             (pause.checked_sub(last.sent_at.elapsed())).filter(|left| !left.is_zero())
         });
         let throttle = (!is_voter).then_some(&self.peers.inner.options.fill_throttle);
@@ -219,6 +222,7 @@ impl OutboundSession for LeaderSession {
     }
 
     fn send(&mut self, request: PartitionAppendRequest, memory: Option<PoolReservation>) {
+        self.window = self.link.session_window();
         let since = (!request.entries.is_empty()).then(Instant::now);
         if since.is_some() {
             self.peers.metrics().rpc(RaftRpcKind::Append).calls.inc();

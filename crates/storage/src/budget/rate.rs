@@ -225,8 +225,8 @@ impl BackgroundRateLimiter {
     }
 
     fn update_baseline_latency(&mut self, now: Instant) {
-        self.quiet_rounds
-            .retain(|(at, _)| now - *at < QUIET_ROUNDS_AGE_MAX);
+        let is_old = |(at, _): &mut (Instant, Duration)| now - *at >= QUIET_ROUNDS_AGE_MAX;
+        while self.quiet_rounds.pop_front_if(is_old).is_some() {}
         let mut times = [BASELINE_LATENCY_DEFAULT; QUIET_ROUNDS_KEPT];
         for (time, (_, slowest)) in times.iter_mut().zip(&self.quiet_rounds) {
             *time = *slowest;

@@ -37,13 +37,13 @@ impl PartitionLog {
         entries: Vec<LogEntry>,
         on_durable: OnDurable,
     ) -> Result<(), StorageError> {
-        self.append_with_origin(entries, false, on_durable)
+        self.append_with_origin(&entries, false, on_durable)
     }
 
     /// Like `append`. With `is_replicated`, the entries come from the leader, and may bypass the page cache.
     pub fn append_with_origin(
         &self,
-        entries: Vec<LogEntry>,
+        entries: &[LogEntry],
         is_replicated: bool,
         on_durable: OnDurable,
     ) -> Result<(), StorageError> {
@@ -143,7 +143,7 @@ impl PartitionLog {
     }
 
     /// Checks each entry by itself, and against the one before.
-    fn validate_entries(&self, entries: Vec<LogEntry>) -> Result<Vec<TailEntry>, StorageError> {
+    fn validate_entries(&self, entries: &[LogEntry]) -> Result<Vec<TailEntry>, StorageError> {
         let mut prepared: Vec<TailEntry> = Vec::with_capacity(entries.len());
         let mut expected_offset: Option<Offset> = None;
         for entry in entries {
@@ -184,8 +184,8 @@ impl PartitionLog {
                 expected_offset = Some(next);
             }
             prepared.push(TailEntry {
-                timestamps: EntryTimestamps::from_entry(&entry),
-                entry,
+                timestamps: EntryTimestamps::from_entry(entry),
+                entry: entry.clone(),
                 next_offset: next,
                 is_prewritten: false,
             });

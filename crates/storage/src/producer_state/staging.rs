@@ -3,8 +3,8 @@
 //! Invariant: a batch may continue a staged one. Anything else that depends on a staged batch or marker is checked
 //! again after that is applied. So every refusal and every duplicate is decided by committed state alone.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
@@ -17,7 +17,8 @@ use super::{
 /// What a leader has accepted beyond its producer table. Drop it if any of that does not reach the log.
 #[derive(Debug, Default)]
 pub struct StagedProducers {
-    staged: HashMap<ProducerId, StagedProducer>,
+    /// Mostly a single producer, which a tree finds faster than a hash that resists chosen ids.
+    staged: BTreeMap<ProducerId, StagedProducer>,
 }
 
 #[derive(Debug, Default)]

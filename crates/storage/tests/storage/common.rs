@@ -199,7 +199,7 @@ pub fn append(log: &PartitionLog, entries: Vec<LogEntry>) -> Result<(), StorageE
 
 /// Appends as a follower does.
 pub fn replicate(log: &PartitionLog, entries: Vec<LogEntry>) -> Result<(), StorageError> {
-    durably(|done| log.append_with_origin(entries, true, done))
+    durably(|done| log.append_with_origin(&entries, true, done))
 }
 
 /// Entry i has the term `1 + i / 7` and is blank, membership or data; all are committed.

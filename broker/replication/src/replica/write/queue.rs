@@ -247,7 +247,8 @@ impl ProduceQueue {
     /// Takes the next items for one entry of at most `size_max` bytes.
     pub fn take(&self, size_max: usize) -> Vec<QueuedItem> {
         let mut state = self.lock();
-        let mut taken = Vec::new();
+        // Most entries have one item.
+        let mut taken = Vec::with_capacity(1);
         let mut size = 0usize;
         while let Some(next) = state.waiting.front() {
             let next_size = next.item.records.len();

@@ -73,7 +73,11 @@ impl RefusedBatches {
     /// Call it for a producer whose sequence the partition's state tracks. Its refusal would otherwise outlast that
     /// state, and reject a later batch.
     pub fn forget(&self, producer_id: ProducerId) {
-        self.lock().remove(&producer_id);
+        let mut refusals = self.lock();
+        // Even an empty table hashes the key.
+        if !refusals.is_empty() {
+            refusals.remove(&producer_id);
+        }
     }
 
     /// Forgets the producers that have not come back, and those that the partition has learned of from another leader.

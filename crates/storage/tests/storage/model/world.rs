@@ -170,7 +170,7 @@ impl World {
         }
         let (done, receiver) = callback();
         // The replica leads in every third term, so one file gets both cached and direct writes.
-        match log.append_with_origin(new.clone(), model.term % 3 != 2, done) {
+        match log.append_with_origin(&new, model.term % 3 != 2, done) {
             Ok(()) => {
                 state.entries.extend(new);
                 let number = model.push(state);

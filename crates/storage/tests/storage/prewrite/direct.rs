@@ -31,7 +31,7 @@ fn appends_that_wait_together_share_one_direct_write() {
         let (entry, (done, receiver)) = (bench.entry(1, LARGE), callback());
         bench
             .log
-            .append_with_origin(vec![entry.clone()], true, done)
+            .append_with_origin(std::slice::from_ref(&entry), true, done)
             .unwrap();
         bench.written.push(entry);
         receiver

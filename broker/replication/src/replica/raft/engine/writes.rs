@@ -123,7 +123,7 @@ impl RaftLogWriter {
         let sequencer =
             proposal.map_or_else(SyncNotifier::default, ProposalListener::sync_notifier);
         let on_durable = self.completions.callback(sequencer.clone());
-        match log.append_with_origin(entries.clone(), is_replicated, on_durable) {
+        match log.append_with_origin(&entries, is_replicated, on_durable) {
             Err(StorageError::Overloaded { .. }) => {}
             appended => {
                 return appended.inspect(|()| engine.state.growth.notify_append(log.group_id()));
@@ -208,7 +208,7 @@ async fn append_when_memory_allows(
     let mut warn_at = Instant::now() + MEMORY_WARN_INTERVAL;
     loop {
         sleep(backoff.next_delay()).await;
-        match log.append_with_origin(entries.clone(), is_replicated, on_durable()) {
+        match log.append_with_origin(&entries, is_replicated, on_durable()) {
             Err(error @ StorageError::Overloaded { .. }) => {
                 if Instant::now() >= warn_at {
                     let partition = log.name();
