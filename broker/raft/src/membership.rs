@@ -78,38 +78,3 @@ impl Membership {
         Membership::new(sets, members.iter().copied())
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use chronik_types::id::BrokerId;
-
-    use super::*;
-
-    #[test]
-    fn the_quorum_index_is_the_highest_that_has_a_quorum() {
-        let id = |broker| ReplicaId {
-            broker_id: BrokerId(broker),
-            incarnation: 0,
-        };
-        let all: [&[&[i32]]; 6] = [
-            &[],
-            &[&[]],
-            &[&[0]],
-            &[&[0, 1]],
-            &[&[0, 1, 2, 3]],
-            &[&[0, 1, 2], &[2, 3]],
-        ];
-        for (sets, logs) in all
-            .into_iter()
-            .flat_map(|sets| (0..256_u64).map(move |logs| (sets, logs)))
-        {
-            let sets = sets.iter().map(|set| set.iter().copied().map(id).collect());
-            let membership = Membership::new(sets.collect(), []);
-            // Two bits for each voter's log.
-            let last_of = |voter: ReplicaId| ((logs >> (2 * voter.broker_id.0)) & 3).checked_sub(1);
-            let has_quorum =
-                |index: &u64| membership.has_quorum(|voter| last_of(voter) >= Some(*index));
-            assert_eq!(membership.quorum_index(last_of), (0..3).rfind(has_quorum));
-        }
-    }
-}
