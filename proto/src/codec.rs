@@ -49,8 +49,13 @@ impl<T: Message> codec::Encoder for MessageEncoder<T> {
             return Ok(());
         }
         buffer.reserve(size);
-        // `encode` would compute the size again.
-        message.encode_raw(buffer);
+        // A slice takes a byte with one store, where the buffer makes a call. `encode` would compute the size again.
+        // SAFETY: `encode_raw` only writes initialised bytes, and reads none.
+        let mut space = unsafe { buffer.chunk_mut()[..size].as_uninit_slice_mut() };
+        message.encode_raw(&mut space);
+        assert!(space.is_empty(), "a message is smaller than {size} bytes");
+        // SAFETY: all these bytes were just written.
+        unsafe { buffer.advance_mut(size) };
         Ok(())
     }
 

@@ -179,6 +179,15 @@ impl MessagePieces {
         }
     }
 
+    /// Out of line, so that the usual case is inlined where a number is decoded.
+    #[cold]
+    fn advance_over_pieces(&mut self, mut count: usize) {
+        while self.first.len() <= count && self.later_bytes > 0 {
+            count -= self.pop().len();
+        }
+        self.first.advance(count);
+    }
+
     fn pop(&mut self) -> Bytes {
         let next = self.later.pop_front().unwrap_or_default();
         self.later_bytes -= next.len();
@@ -207,11 +216,12 @@ impl Buf for MessagePieces {
     }
 
     #[inline]
-    fn advance(&mut self, mut count: usize) {
-        while self.first.len() <= count && self.later_bytes > 0 {
-            count -= self.pop().len();
+    fn advance(&mut self, count: usize) {
+        if self.later_bytes == 0 || count < self.first.len() {
+            self.first.advance(count);
+        } else {
+            self.advance_over_pieces(count);
         }
-        self.first.advance(count);
     }
 
     fn copy_to_bytes(&mut self, count: usize) -> Bytes {
