@@ -9,6 +9,9 @@ use chronik_types::varint::put_varint;
 use crate::edit::BatchRecordHeader;
 use crate::{NewBatchHeader, codec};
 
+/// Enough for the numbers of a record without headers.
+const NUMBERS_BYTES: usize = 32;
+
 /// Collects the records of one batch.
 #[derive(Debug, Default)]
 pub struct RecordBatchBuilder {
@@ -36,8 +39,10 @@ impl RecordBatchBuilder {
             (self.base_timestamp, self.max_timestamp) = (timestamp, timestamp);
         }
         self.max_timestamp = self.max_timestamp.max(timestamp);
+        let payload_bytes = key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
+        let mut record = Vec::with_capacity(payload_bytes + NUMBERS_BYTES);
         // A record begins with its attributes, of which none is defined.
-        let mut record = vec![0];
+        record.push(0);
         put_varint(&mut record, timestamp.wrapping_sub(self.base_timestamp));
         put_varint(&mut record, self.count.into());
         put_nullable_bytes(&mut record, key);
@@ -47,6 +52,7 @@ impl RecordBatchBuilder {
             put_nullable_bytes(&mut record, Some(header.name));
             put_nullable_bytes(&mut record, header.value);
         }
+        self.body.reserve(record.len() + NUMBERS_BYTES);
         put_nullable_bytes(&mut self.body, Some(&record));
         self.count += 1;
         self.count - 1

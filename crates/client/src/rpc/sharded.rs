@@ -2,11 +2,13 @@
 //!
 //! Invariant: a connection moves at most once. Its socket, its TLS and its calls then run on one thread.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use chronik_proto::{HTTP2_CONNECTION_WINDOW, HTTP2_FRAME_SIZE, gather, splice};
 use chronik_service::shards::ShardRuntimes;
+use chronik_service::wake_filter::WakeFiltered;
 use futures::{StreamExt, TryFutureExt};
 use http::{HeaderMap, HeaderName, Request};
 use hyper::body::Incoming;
@@ -110,10 +112,11 @@ async fn serve_connection(
         .keep_alive_timeout(SERVER_KEEP_ALIVE_TIMEOUT)
         .serve_connection(TokioIo::new(accepted), service);
     let mut connection = Box::pin(connection);
+    let is_placed = pin!(executor.index.wait());
     // The callers of a connection that fails see the error.
     tokio::select! {
         _ = &mut connection => {}
-        _ = executor.index.wait() => {
+        _ = WakeFiltered::new(is_placed) => {
             has_moved.store(true, Ordering::Relaxed);
             executor.execute(connection);
         }

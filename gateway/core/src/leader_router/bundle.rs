@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use chronik_service::wake_filter::WakeFiltered;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -123,10 +124,14 @@ impl<T: StreamProtocol> StreamBundle<T> {
         let task = self
             .clone()
             .run_stream(cell, stream_key.is_bulk, broker_shard);
-        self.peer.shards.spawn(
-            own_shard,
-            self.ended.clone().run_until_cancelled_owned(task),
-        );
+        let ended = WakeFiltered::new(Box::pin(self.ended.clone().cancelled_owned()));
+        self.peer.shards.spawn(own_shard, async move {
+            tokio::select! {
+                biased;
+                () = ended => {}
+                () = task => {}
+            }
+        });
         None
     }
 
@@ -141,8 +146,9 @@ impl<T: StreamProtocol> StreamBundle<T> {
                 let mut reader = opened.start(peer, self.first.shared.clone(), is_bulk);
                 *slot.lock() = StreamSlot::Open(reader.stream.clone());
                 tokio::select! {
+                    biased;
+                    () = WakeFiltered::new(Box::pin(close_when_idle(slot))) => {}
                     () = reader.run() => *slot.lock() = StreamSlot::Pending,
-                    () = close_when_idle(slot) => {}
                 }
             }
             Err(why) => debug!(

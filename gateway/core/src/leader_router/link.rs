@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use chronik_client::rpc::{self, InvalidAddress, OwnCluster, ServiceChannel};
 use chronik_service::shards::ShardRuntimes;
+use chronik_service::wake_filter::WakeFiltered;
 use chronik_types::backoff::Backoff;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -138,8 +139,9 @@ impl<T: StreamProtocol> LinkTask<T> {
         loop {
             let since = Instant::now();
             let opened = tokio::select! {
+                biased;
+                () = WakeFiltered::new(Box::pin(stop.cancelled())) => break,
                 opened = self.open_and_serve_stream() => opened,
-                () = stop.cancelled() => break,
             };
             // Reopen a broken stream at once. If it did not open or did not last, pause first.
             if opened && since.elapsed() > BACKOFF_MAX {
