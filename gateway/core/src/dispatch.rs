@@ -25,6 +25,7 @@ use crate::handlers::produce::ProduceConnectionState;
 use crate::memory::fetch::FetchMemory;
 use crate::protocol::apis::kafka_apis;
 use crate::protocol::fetch::FetchResponse;
+use crate::protocol::fetch_request::FetchRequest;
 use crate::protocol::messages::{self as m, KafkaDecode, KafkaEncode};
 use crate::protocol::produce::{ProduceRequest, VERSION_MIN, refuse_old_version};
 use crate::protocol::{Api, ErrorCodes, MalformedRequest};
@@ -225,7 +226,7 @@ fn request_max_bytes(api: Api, context: &RequestContext) -> usize {
 
 async fn fetch(context: RequestContext, body: Bytes) -> Reply {
     let (version, correlation_id) = (context.version, context.correlation_id);
-    match m::decode::<m::FetchRequest>(body, version) {
+    match FetchRequest::decode(body, version) {
         Ok(request) => {
             let throttle_time_ms = context.throttle.time_ms();
             let (mut response, memory, trace) = handlers::fetch::handle(context, request).await;

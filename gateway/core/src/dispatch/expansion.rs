@@ -10,6 +10,7 @@ use std::hash::Hash;
 use bytes::Bytes;
 
 use crate::handlers::describe_configs::TOPIC;
+use crate::protocol::fetch_request::FetchRequest;
 use crate::protocol::messages::{self as m, StrBytes, decode};
 use crate::protocol::produce::{ProduceRequest, TopicKey};
 use crate::protocol::{Api, MalformedRequest};
@@ -60,10 +61,12 @@ pub fn check_response_expansion(
 }
 
 pub fn check_produce_expansion(request: &ProduceRequest) -> Result<(), MalformedRequest> {
-    check_expanded_name_bytes(request.topics.iter().filter_map(|t| match &t.topic {
-        TopicKey::Name(name) => Some((name, t.partitions.len())),
-        TopicKey::Id(_) => None,
-    }))
+    check_expanded_key_bytes(
+        request
+            .topics
+            .iter()
+            .map(|t| (&t.topic, t.partitions.len())),
+    )
 }
 
 fn check_large_request_expansion(
@@ -73,15 +76,9 @@ fn check_large_request_expansion(
 ) -> Result<(), MalformedRequest> {
     match api {
         Api::Fetch => {
-            let request = decode::<m::FetchRequest>(body, version)?;
-            check_expanded_name_bytes(
-                request
-                    .topics
-                    .iter()
-                    .map(|t| (&t.topic, t.partitions.len())),
-            )?;
-            let forgotten = request.forgotten_topics_data.iter();
-            check_expanded_name_bytes(forgotten.map(|t| (&t.topic, t.partitions.len())))
+            let request = FetchRequest::decode(body, version)?;
+            check_expanded_key_bytes(request.topics.iter().map(|(key, all)| (key, all.len())))?;
+            check_expanded_key_bytes(request.forgotten.iter().map(|(key, all)| (key, all.len())))
         }
         Api::ListOffsets => {
             let topics = decode::<m::ListOffsetsRequest>(body, version)?.topics;
@@ -169,6 +166,15 @@ fn check_non_topic_resources(types: impl Iterator<Item = i8>) -> Result<(), Malf
         NON_TOPIC_RESOURCES_MAX,
         "resources other than topics",
     )
+}
+
+fn check_expanded_key_bytes<'a>(
+    topics: impl Iterator<Item = (&'a TopicKey, usize)>,
+) -> Result<(), MalformedRequest> {
+    check_expanded_name_bytes(topics.filter_map(|(key, count)| match key {
+        TopicKey::Name(name) => Some((name, count)),
+        TopicKey::Id(_) => None,
+    }))
 }
 
 /// `topics`: each name with its number of partitions.

@@ -1,5 +1,6 @@
 //! One partition of a fetch: what the client asks for, what it was last sent, and what a broker keeps of it.
 
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use chronik_proto::v1;
@@ -12,7 +13,7 @@ use crate::protocol::produce::TopicKey;
 pub type FetchWatermarks = [i64; 3];
 
 /// A partition as its client names it.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionKey {
     pub topic: Arc<TopicKey>,
     pub index: i32,
@@ -65,6 +66,17 @@ pub struct CompletedPartition {
     pub response: FetchPartitionResponse,
     /// What the broker's session has last reported. The response may be from a later request.
     pub reported: Option<FetchWatermarks>,
+}
+
+/// A fetch hashes each due partition several times, and each write to the hasher has its price.
+impl Hash for PartitionKey {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        hasher.write(match &*self.topic {
+            TopicKey::Name(name) => name.as_bytes(),
+            TopicKey::Id(id) => id.as_bytes(),
+        });
+        hasher.write_i32(self.index);
+    }
 }
 
 impl CachedPartition {

@@ -23,18 +23,16 @@ use crate::fetch_sessions::{FINAL_EPOCH, FetchSessionRequest};
 use crate::memory::fetch::FetchMemory;
 use crate::protocol::Api;
 use crate::protocol::fetch::FetchResponse;
-use crate::protocol::messages::{self as m, StrBytes, WireUuid};
+use crate::protocol::fetch_request::{FetchRequest, TOPIC_IDS_FROM};
 use crate::protocol::produce::TopicKey;
 use crate::services::RequestContext;
 
-/// First version that names topics by id.
-const TOPIC_IDS_FROM: i16 = 13;
 const READ_COMMITTED: i8 = 1;
 
 /// Returns the response, what it uses of the memory for fetched records, and its trace.
 pub async fn handle(
     context: RequestContext,
-    mut request: m::FetchRequest,
+    mut request: FetchRequest,
 ) -> (FetchResponse, FetchMemory, Option<TraceContext>) {
     let services = &context.services;
     let memory = FetchMemory::new(&services.memory.fetch);
@@ -58,7 +56,7 @@ pub async fn handle(
     let mut retrieval = FetchOperation::new(services, &mut fetch, params, memory, span);
     if context.checks_acls() {
         // A client that poses as a broker needs the right of one, and no other.
-        let is_replica = request.replica_id.max(request.replica_state.replica_id) >= 0;
+        let is_replica = request.replica_id >= 0;
         let replica_decision = is_replica.then(|| context.authorize(CLUSTER_ACTION, CLUSTER));
         retrieval.authorize(|snapshot, key| match replica_decision {
             Some(decided) => decided.map_err(|_| ErrorCode::TopicAuthorizationFailed),
@@ -77,7 +75,7 @@ pub async fn handle(
     (response, memory, trace)
 }
 
-fn fetch_params(context: &RequestContext, request: &m::FetchRequest) -> FetchParams {
+fn fetch_params(context: &RequestContext, request: &FetchRequest) -> FetchParams {
     let config = &context.services.config;
     let positive = |number: i32| usize::try_from(number).unwrap_or(0);
     let max_bytes = positive(request.max_bytes)
@@ -100,45 +98,45 @@ fn fetch_params(context: &RequestContext, request: &m::FetchRequest) -> FetchPar
 }
 
 fn take_session_request(
-    request: &mut m::FetchRequest,
+    request: &mut FetchRequest,
     context: &RequestContext,
 ) -> FetchSessionRequest {
     let uses_topic_ids = context.version >= TOPIC_IDS_FROM;
     // Sessions are bounded by their number of partitions, so they must not keep names of any length.
-    let mut topics = request.topics.iter();
-    if !uses_topic_ids && topics.any(|topic| topic_name::check(&topic.topic).is_err()) {
+    let is_invalid =
+        |key: &TopicKey| matches!(key, TopicKey::Name(name) if topic_name::check(name).is_err());
+    if request.topics.iter().any(|(key, _)| is_invalid(key)) {
         request.session_epoch = FINAL_EPOCH;
     }
     let may_be_kept = request.session_epoch != FINAL_EPOCH;
-    let key = |name: StrBytes, id: WireUuid| match (uses_topic_ids, may_be_kept) {
-        (true, _) => TopicKey::Id(m::uuid(id)),
+    let share = |key: TopicKey| match key {
         // Copy the name: the original is a slice that would keep the whole request in memory.
-        (false, true) => TopicKey::Name((&*name).into()),
-        (false, false) => TopicKey::Name(name),
+        TopicKey::Name(name) if may_be_kept => Arc::new(TopicKey::Name((&*name).into())),
+        key => Arc::new(key),
     };
     let in_topic = |topic: &Arc<TopicKey>, index| PartitionKey {
         topic: topic.clone(),
         index,
     };
     let mut partitions = Vec::new();
-    for topic in std::mem::take(&mut request.topics) {
-        let key = Arc::new(key(topic.topic, topic.topic_id));
-        partitions.reserve(topic.partitions.len());
-        for partition in &topic.partitions {
+    for (key, requested) in std::mem::take(&mut request.topics) {
+        let key = share(key);
+        partitions.reserve(requested.len());
+        for partition in requested {
             let params = PartitionFetchParams {
                 fetch_offset: partition.fetch_offset,
-                max_bytes: partition.partition_max_bytes,
+                max_bytes: partition.max_bytes,
                 current_leader_epoch: partition.current_leader_epoch,
                 last_fetched_epoch: partition.last_fetched_epoch,
             };
-            let (key, fetch_order) = (in_topic(&key, partition.partition), partitions.len() as u64);
+            let (key, fetch_order) = (in_topic(&key, partition.index), partitions.len() as u64);
             partitions.push(RequestedPartition::new(key, params, fetch_order));
         }
     }
     let mut forgotten = Vec::new();
-    for topic in std::mem::take(&mut request.forgotten_topics_data) {
-        let key = Arc::new(key(topic.topic, topic.topic_id));
-        forgotten.extend(topic.partitions.iter().map(|index| in_topic(&key, *index)));
+    for (key, indexes) in std::mem::take(&mut request.forgotten) {
+        let key = share(key);
+        forgotten.extend(indexes.into_iter().map(|index| in_topic(&key, index)));
     }
     FetchSessionRequest {
         principal: context.principal.clone(),

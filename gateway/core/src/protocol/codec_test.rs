@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use super::apis::Api;
 use super::fetch::{FetchPartitionResponse, FetchResponse, FetchTopicResponse, NodeEndpoint};
+use super::fetch_request::{FetchPartition, FetchRequest};
 use super::produce::{ProducePartition, ProduceRequest, ProduceTopic, TopicKey};
 
 fn name() -> impl Strategy<Value = String> {
@@ -225,7 +226,101 @@ fn kp_fetch(response: &FetchResponse, version: i16) -> kp::FetchResponse {
     wire
 }
 
+/// A request in which each field of the version has a value of its own, and its encoding.
+fn fetch_request(version: i16) -> (FetchRequest, Bytes) {
+    use kp::fetch_request as wire;
+    let since =
+        |first: i16, value: i32, default: i32| if version >= first { value } else { default };
+    let (name, id) = match version >= 13 {
+        true => ("", Uuid::from_u128(20)),
+        false => ("topic", Uuid::nil()),
+    };
+    let key = match version >= 13 {
+        true => TopicKey::Id(id),
+        false => TopicKey::Name(name.into()),
+    };
+    let partition = FetchPartition {
+        index: 7,
+        current_leader_epoch: since(9, 8, -1),
+        fetch_offset: 9 << 40,
+        last_fetched_epoch: since(12, 10, -1),
+        max_bytes: 11,
+    };
+    let rack = if version >= 11 { "rack" } else { "" };
+    let request = FetchRequest {
+        replica_id: 12,
+        max_wait_ms: 2,
+        min_bytes: 3,
+        max_bytes: 4,
+        isolation_level: 1,
+        session_id: since(7, 5, 0),
+        session_epoch: since(7, 6, -1),
+        topics: vec![(key.clone(), vec![partition; 2]); 2],
+        forgotten: vec![(key, vec![13, 14]); usize::from(version >= 7)],
+        rack_id: rack.into(),
+    };
+    let name = kp::TopicName(KpStr::from_static_str(name));
+    let partition = wire::FetchPartition::default()
+        .with_partition(partition.index)
+        .with_current_leader_epoch(partition.current_leader_epoch)
+        .with_fetch_offset(partition.fetch_offset)
+        .with_last_fetched_epoch(partition.last_fetched_epoch)
+        .with_log_start_offset(since(5, 15, -1).into())
+        .with_replica_directory_id(Uuid::from_u128(u128::from(version >= 17)))
+        .with_partition_max_bytes(partition.max_bytes);
+    let topic = wire::FetchTopic::default()
+        .with_topic(name.clone())
+        .with_topic_id(id)
+        .with_partitions(vec![partition; 2]);
+    let forgotten = wire::ForgottenTopic::default()
+        .with_topic(name)
+        .with_topic_id(id)
+        .with_partitions(vec![13, 14]);
+    let replica = wire::ReplicaState::default().with_replica_id(since(15, 12, -1).into());
+    let mut bytes = BytesMut::new();
+    kp::FetchRequest::default()
+        .with_cluster_id((version >= 12).then(|| KpStr::from_static_str("cluster")))
+        .with_replica_id(since(15, -1, 12).into())
+        .with_replica_state(replica)
+        .with_max_wait_ms(request.max_wait_ms)
+        .with_min_bytes(request.min_bytes)
+        .with_max_bytes(request.max_bytes)
+        .with_isolation_level(request.isolation_level)
+        .with_session_id(request.session_id)
+        .with_session_epoch(request.session_epoch)
+        .with_topics(vec![topic; 2])
+        .with_forgotten_topics_data(vec![forgotten; request.forgotten.len()])
+        .with_rack_id(KpStr::from_static_str(rack))
+        .encode(&mut bytes, version)
+        .unwrap();
+    (request, bytes.freeze())
+}
+
+#[test]
+fn fetch_requests_decode_as_the_second_implementation_encodes_them_unless_they_are_cut() {
+    for version in 4..=18 {
+        let (request, bytes) = fetch_request(version);
+        assert_eq!(
+            FetchRequest::decode(bytes.clone(), version),
+            Ok(request),
+            "version {version}"
+        );
+        for size in 0..bytes.len() {
+            let cut = FetchRequest::decode(bytes.slice(..size), version);
+            assert!(cut.is_err(), "version {version}, {size} bytes");
+        }
+    }
+}
+
 proptest! {
+    #[test]
+    fn damaged_fetch_requests_decode_or_fail(version in 4i16..=18, at in any::<usize>(), byte in any::<u8>()) {
+        let mut bytes = fetch_request(version).1.to_vec();
+        let at = at % bytes.len();
+        bytes[at] = byte;
+        let _ = FetchRequest::decode(bytes.into(), version);
+    }
+
     #[test]
     fn produce_requests_decode_as_the_second_implementation_encodes_them(
         request in produce_request(),

@@ -15,6 +15,8 @@ use super::wire::{put_length, put_no_tagged_fields, put_nullable_string, put_str
 
 /// Up to this size a copy costs less than another piece in the vectored write.
 const COPY_MAX_BYTES: usize = 2048;
+/// The usual fields of a response, a topic or a partition take no more.
+const HEADER_BYTES: usize = 48;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FetchResponse {
@@ -87,6 +89,7 @@ impl FetchResponse {
         let flexible = Api::Fetch.is_flexible(version);
         let has_error = self.has_error();
         let mut out = VectoredResponseBuilder::new(begin_response(correlation_id, flexible));
+        out.head.reserve(self.copied_bytes());
         out.head.put_i32(self.throttle_time_ms);
         if version >= 7 {
             out.head.put_i16(self.error_code);
@@ -100,6 +103,16 @@ impl FetchResponse {
             encode_node_endpoints(&mut out.head, &self.node_endpoints, version);
         }
         out.finish(has_error)
+    }
+
+    /// About how many bytes are not pieces of their own. A buffer that grows as it fills would copy them again.
+    fn copied_bytes(&self) -> usize {
+        let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
+        let of_partition = |partition: &FetchPartitionResponse| {
+            let sizes = partition.records.iter().map(Bytes::len);
+            HEADER_BYTES + sizes.filter(|size| *size <= COPY_MAX_BYTES).sum::<usize>()
+        };
+        HEADER_BYTES * (1 + self.topics.len()) + partitions.map(of_partition).sum::<usize>()
     }
 }
 

@@ -1,5 +1,5 @@
-//! The only module that uses the message library (`kafka-wire`), so that it can be replaced
-//! in one place. Decodes and encodes everything except the hot path (`produce`, `fetch`).
+//! The only module that uses the message library (`kafka-wire`), so that it can be replaced in one place. Decodes and
+//! encodes everything except the hot path (`produce`, `fetch_request`, `fetch`).
 //!
 //! Invariant: decoding is bounded by `decode_limits()`, and the library reserves no memory for counts from the wire.
 
@@ -15,6 +15,8 @@ use super::{ErrorCodes, MalformedRequest};
 
 /// Largest request other than Produce and SyncGroup. Decoded messages take several times the memory of their bytes.
 pub(crate) const REQUEST_SIZE_MAX: usize = 8 * 1024 * 1024;
+pub(super) const STRING_MAX_BYTES: usize = 64 * 1024;
+pub(super) const ARRAY_ELEMENTS_MAX: usize = 1_000_000;
 
 /// Decodes a request body. Bytes after the message are ignored, as in Apache Kafka.
 pub fn decode<M: KafkaDecode>(body: Bytes, version: i16) -> Result<M, MalformedRequest> {
@@ -46,13 +48,18 @@ pub(crate) fn without_null_metrics(api: Api, body: Bytes) -> Bytes {
 
 /// This is separate from `decode_with_size_limit`, which is compiled for each API.
 fn decoder(body: Bytes, max_bytes: usize) -> Result<Decoder, MalformedRequest> {
+    check_size(&body, max_bytes)?;
+    Decoder::new(body, decode_limits(max_bytes)).map_err(to_malformed_request)
+}
+
+pub(super) fn check_size(body: &[u8], max_bytes: usize) -> Result<(), MalformedRequest> {
     if body.len() > max_bytes {
         return Err(MalformedRequest::FrameTooLarge {
             size: body.len(),
             limit: max_bytes,
         });
     }
-    Decoder::new(body, decode_limits(max_bytes)).map_err(to_malformed_request)
+    Ok(())
 }
 
 fn to_malformed_request(error: DecodeError) -> MalformedRequest {
@@ -100,9 +107,9 @@ pub(crate) fn uuid(uuid: WireUuid) -> uuid::Uuid {
 fn decode_limits(max_bytes: usize) -> DecodeLimits {
     let mut limits = DecodeLimits::default();
     limits.max_frame_bytes = max_bytes;
-    limits.max_string_bytes = 64 * 1024;
+    limits.max_string_bytes = STRING_MAX_BYTES;
     limits.max_bytes_bytes = max_bytes;
-    limits.max_array_elements = 1_000_000;
+    limits.max_array_elements = ARRAY_ELEMENTS_MAX;
     limits.max_tagged_fields = 10_000;
     limits.max_tag_bytes = 64 * 1024;
     limits.max_total_tag_bytes = 1024 * 1024;
@@ -134,7 +141,6 @@ mod tests {
         ) {
             let bytes = Bytes::from(bytes);
             let _ = decode::<MetadataRequest>(bytes.clone(), version);
-            let _ = decode::<FetchRequest>(bytes.clone(), version);
             let _ = decode::<JoinGroupRequest>(bytes.clone(), version);
             let _ = decode::<OffsetFetchRequest>(bytes.clone(), version);
             let _ = decode::<CreateTopicsRequest>(bytes, version);

@@ -14,6 +14,7 @@ mod error_codes;
 pub mod messages;
 
 pub(crate) mod fetch;
+pub(crate) mod fetch_request;
 pub mod produce;
 pub mod trace_header;
 

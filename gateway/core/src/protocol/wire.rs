@@ -28,6 +28,11 @@ impl KafkaWireReader {
         self.bytes
     }
 
+    pub(super) fn i8(&mut self) -> Result<i8, MalformedRequest> {
+        self.ensure_remaining(1)?;
+        Ok(self.bytes.get_i8())
+    }
+
     pub(super) fn i16(&mut self) -> Result<i16, MalformedRequest> {
         self.ensure_remaining(2)?;
         Ok(self.bytes.get_i16())
@@ -36,6 +41,11 @@ impl KafkaWireReader {
     pub(super) fn i32(&mut self) -> Result<i32, MalformedRequest> {
         self.ensure_remaining(4)?;
         Ok(self.bytes.get_i32())
+    }
+
+    pub(super) fn i64(&mut self) -> Result<i64, MalformedRequest> {
+        self.ensure_remaining(8)?;
+        Ok(self.bytes.get_i64())
     }
 
     pub(super) fn uuid(&mut self) -> Result<Uuid, MalformedRequest> {
@@ -110,19 +120,24 @@ impl KafkaWireReader {
             })
     }
 
-    /// Skips the tagged fields of a flexible version. The hand-written codecs use none of them.
+    /// Skips the tagged fields of a flexible version.
     pub(super) fn skip_tagged_fields(&mut self, flexible: bool) -> Result<(), MalformedRequest> {
         if !flexible {
             return Ok(());
         }
         let count = self.uvarint()?;
         for _ in 0..count {
-            self.uvarint()?;
-            let size = self.uvarint()? as usize;
-            self.ensure_remaining(size)?;
-            self.bytes.advance(size);
+            self.tagged_field()?;
         }
         Ok(())
+    }
+
+    /// The tag of the next tagged field, and a reader of its value.
+    pub(super) fn tagged_field(&mut self) -> Result<(u32, Self), MalformedRequest> {
+        let tag = self.uvarint()?;
+        let size = self.uvarint()? as usize;
+        self.ensure_remaining(size)?;
+        Ok((tag, Self::new(self.bytes.split_to(size))))
     }
 
     /// A length, or -1 for null. Compact lengths are stored plus one.
