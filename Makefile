@@ -116,7 +116,7 @@ soak: ## an hour of churn with the least memory budgets; memory, open files and 
 
 ## Benchmarks
 
-bench: ## Chronik beside Apache Kafka, as a table and a plot; planned for 35 minutes after the build, or 18 with ARGS=--brief; ARGS=security, mirror or counts measures those instead
+bench: ## Chronik beside Apache Kafka, as a table and a plot; planned for an hour after the build, or half of it with ARGS=--brief; ARGS=security, mirror or counts measures those instead
 	scripts/install-test-tools.sh
 	$(if $(filter mirror,$(firstword $(ARGS))),scripts/install-test-tools.sh apps)
 	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/run.py $(ARGS)

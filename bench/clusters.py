@@ -11,8 +11,8 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
-from dataclasses import dataclass, field, replace
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -76,8 +76,8 @@ class Setup:
     kafka_libs: Path = CACHE / "kafka" / "libs"
     kafka_heap: str = KAFKA_HEAP
     kafka_settings: Sequence[str] = ()
-    # Whether Kafka's brokers have a second listener for clients, with TLS.
-    kafka_offers_tls: bool = False
+    # TLS on all connections, of clients and between services. Chronik then also checks logins and ACLs.
+    is_secure: bool = False
     keep: bool = False
     chronik_flags: Sequence[str] = ()
     chronik_environment: Mapping[str, str] = field(default_factory=dict)
@@ -189,10 +189,6 @@ class Cluster:
 
     def is_whole(self) -> bool:
         return set(self.broker_pids) <= set(self.pids) and all(child.poll() is None for child in self.children)
-
-    def encrypted(self) -> AbstractContextManager[None]:
-        """Meanwhile, `bootstrap` and `access` are those for TLS. Topics may be lost at the start and at the end."""
-        raise NotImplementedError
 
     def renew(self) -> None:
         """Replaces the cluster with a new, empty one."""
@@ -307,22 +303,24 @@ class Kafka(Cluster):
     def prepare_folder(self) -> None:
         # Apache Kafka has no limit for connections by default.
         nodes = self.setup.kafka_nodes
-        ports = free_ports(4 * nodes)
-        self.ports, self.tls_ports, controllers, spare = (ports[at::4] for at in range(4))
+        ports = free_ports(3 * nodes)
+        self.ports, controllers, spare = (ports[at::3] for at in range(3))
         advertised = self.advertise(self.ports, spare)
-        tls_settings = kafka_certificate(self.folder) if self.setup.kafka_offers_tls else []
+        protocol, tls_settings = "PLAINTEXT", []
+        if self.setup.is_secure:
+            protocol, tls_settings = "SSL", kafka_certificate(self.folder)
+            self.access = {"ca_file": self.folder / CERTIFICATE}
         voters = ",".join(f"{node}@127.0.0.1:{port}" for node, port in enumerate(controllers, 1))
         for node, (broker, controller) in enumerate(zip(self.ports, controllers, strict=True), 1):
-            tls = f",TLS://127.0.0.1:{self.tls_ports[node - 1]}" if tls_settings else ""
             settings = [
                 "process.roles=broker,controller",
                 f"node.id={node}",
                 f"controller.quorum.voters={voters}",
-                f"listeners=PLAINTEXT://127.0.0.1:{broker},CONTROLLER://127.0.0.1:{controller}{tls}",
-                f"advertised.listeners=PLAINTEXT://127.0.0.1:{advertised[node - 1]}{tls}",
+                f"listeners=BROKER://127.0.0.1:{broker},CONTROLLER://127.0.0.1:{controller}",
+                f"advertised.listeners=BROKER://127.0.0.1:{advertised[node - 1]}",
                 "controller.listener.names=CONTROLLER",
-                "inter.broker.listener.name=PLAINTEXT",
-                "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,TLS:SSL",
+                "inter.broker.listener.name=BROKER",
+                f"listener.security.protocol.map=BROKER:{protocol},CONTROLLER:{protocol}",
                 f"log.dirs={self.folder}/kafka-{node}",
                 # Chronik's controllers are not on the brokers' volumes either.
                 f"metadata.log.dir={self.folder}/metadata-{node}",
@@ -357,15 +355,6 @@ class Kafka(Cluster):
         java = self.setup.java(f"-Xmx{heap}", f"-Xms{heap}", *JVM_FLAGS)
         return self.launch([*java, "kafka.Kafka", config], config.with_suffix(".log"))
 
-    @contextmanager
-    def encrypted(self) -> Iterator[None]:
-        """Only clients use TLS. Between brokers it would need new JVMs, and a second warm-up."""
-        self.bootstrap, self.access = addresses(self.tls_ports), {"ca_file": self.folder / CERTIFICATE}
-        try:
-            yield
-        finally:
-            self.bootstrap, self.access = addresses(self.ports), {}
-
     def stop(self) -> None:
         # In an orderly stop, the last node would wait for the controllers that have gone.
         for child in self.children:
@@ -388,6 +377,7 @@ class Chronik(Cluster):
     def start_processes(self) -> None:
         program = (self.setup.chronik_folder / "chronik").absolute()
         flags = ["--kafka-port", "0", "--rest-port", "0", "--brokers", str(self.setup.chronik_brokers)]
+        flags += ["--secure"] if self.setup.is_secure else []
         prefixes = self.setup.broker_prefix or self.setup.service_prefix
         if self.setup.between_brokers is not None or prefixes or self.setup.volume:
             flags += ["--program-dir", self.write_wrappers(program)]
@@ -434,18 +424,6 @@ class Chronik(Cluster):
             self.gateway_pids = [one["pid"] for one in self.processes if one["role"] == "gateway"]
             wait_for_port(int(service["http"].rpartition(":")[2]), self.children[-1], START_SECONDS)
             after_each()
-
-    @contextmanager
-    def encrypted(self) -> Iterator[None]:
-        """A secured cluster takes this one's place. It has TLS on all connections, logins and ACLs."""
-        plain = self.setup
-        self.setup = replace(plain, chronik_flags=[*plain.chronik_flags, "--secure"])
-        try:
-            self.renew()
-            yield
-        finally:
-            self.setup = plain
-            self.renew()
 
     def stop(self) -> None:
         # The launcher does not stop a restarted service, which would wait for the controllers that have gone.
@@ -513,6 +491,8 @@ def kafka_certificate(folder: Path) -> list[str]:
         f"ssl.keystore.location={pair}",
         "ssl.truststore.type=PEM",
         f"ssl.truststore.location={certificate}",
+        # Brokers show their certificates to each other, as Chronik's services do.
+        "ssl.client.auth=requested",
     ]
 
 

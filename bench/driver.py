@@ -3,7 +3,7 @@
 import json
 import subprocess
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -64,30 +64,39 @@ def run(cluster: Cluster, command: str, topic: str, **flags: object) -> Run:
 def run_with_events(
     cluster: Cluster, command: str, topic: str, flags: Mapping[str, object], on_event: Callable[[str], None]
 ) -> Run:
-    """Runs a command of the program. For a local cluster, adds its CPU time and memory to the figures.
-
-    Times are those between the events `begin` and `end`, or of the whole run if the command prints none.
-    """
-    figures: dict[str, float] = {}
+    """Runs a command of the program, and observes it."""
     with subprocess.Popen(command_line(cluster, command, topic, flags), stdout=subprocess.PIPE) as load:
         try:
-            used_at = {"begin": Used.so_far(cluster, load.pid)}
-            for line in load.stdout or []:
-                printed = json.loads(line)
-                if "event" in printed:
-                    used_at[printed["event"]] = Used.so_far(cluster, load.pid)
-                    on_event(printed["event"])
-                else:
-                    figures = printed
             # The client's CPU time can be read until it is waited for.
-            during = (used_at.get("end") or Used.so_far(cluster, load.pid)).since(used_at["begin"])
+            figures = observe(cluster, load.pid, load.stdout or [], on_event)
         except BaseException:
             load.kill()
             raise
     if load.returncode not in (0, UNSOUND) or not figures:
         raise SystemExit(f"`load {command}` of {topic} failed with exit code {load.returncode}")
-    if not cluster.is_local:
-        return Run(figures, load.returncode == 0)
+    return Run(figures, load.returncode == 0)
+
+
+def observe(
+    cluster: Cluster, client_pid: int, lines: Iterable[bytes], on_event: Callable[[str], None]
+) -> dict[str, float]:
+    """The figures in a client's output, if it has any. For a local cluster, adds its CPU time and memory to them.
+
+    Times are those between the events `begin` and `end`, or of the whole run if the client prints none.
+    """
+    figures: dict[str, float] = {}
+    used_at = {"begin": Used.so_far(cluster, client_pid)}
+    for line in lines:
+        printed = json.loads(line)
+        if "event" in printed:
+            used_at[printed["event"]] = Used.so_far(cluster, client_pid)
+            on_event(printed["event"])
+        else:
+            figures = printed
+    if not (figures and cluster.is_local):
+        return figures
+    during = (used_at.get("end") or Used.so_far(cluster, client_pid)).since(used_at["begin"])
+    figures["client_cpu_seconds"] = during.client
     figures["cluster_cpu_seconds"] = during.cpu
     if cluster.has_jvm:
         figures["compiler_seconds"] = during.compiler
@@ -99,4 +108,4 @@ def run_with_events(
     figures["disk_requests_per_second"] = during.disk_requests / during.elapsed / len(cluster.disks)
     figures["disk_busy_percent"] = during.percent(during.disk_busy)
     figures["cluster_memory_mib"] = cluster.memory_mib()
-    return Run(figures, load.returncode == 0)
+    return figures

@@ -41,6 +41,8 @@ def keyed(
     lead_in = max(1, round(rate * lead_in_seconds(side)))
     shape = Load(lead_in + max(1, round(rate * seconds)), partitions=partitions, groups=1, rate=rate, linger="1ms")
     flags = {"keyed": True, "resume": False, "read": False, "lead_in": lead_in, "backoff": BACKOFF}
+    # A broker that an event has stopped may still be down at the end.
+    flags |= {"replicas": 0} if event else {}
     topic = side.create(partitions, prime=True)
 
     def after_lead_in() -> None:
@@ -53,11 +55,6 @@ def keyed(
         figures = side.write(topic, shape, timeout=side.timeout(seconds + 2 * TIMEOUT_SECONDS), **flags)
     side.delete(topic)
     return figures
-
-
-def with_tls(side: Trials, partitions: int, seconds: float = 0, rate: int = RATE) -> Figures:
-    with side.cluster.encrypted():
-        return keyed(side, partitions, seconds, rate)
 
 
 def with_restart(side: Trials, partitions: int) -> Figures:
@@ -86,7 +83,7 @@ def failover(side: Trials) -> Figures:
         load(side.cluster, "elect", topic, partitions=FAILOVER.partitions, timeout=TOPIC_TIMEOUT)
         side.settle()
         with side.at_begin(kill):
-            figures = side.write(topic, FAILOVER, backoff=BACKOFF)
+            figures = side.write(topic, FAILOVER, backoff=BACKOFF, replicas=0)
         bring_back(side, victim, topic, FAILOVER.partitions)
     return {"failover_seconds": figures["ack_max_ms"] / 1e3}
 
@@ -98,7 +95,7 @@ def bring_back(side: Trials, victim: int, topic: str, partitions: int) -> None:
 
 def of_clients(figures: Figures) -> Figures:
     """Leaves out the cluster's CPU time. That of an ended process is lost, and a new JVM is always cold."""
-    lost = (JIT, "compiler_seconds", "cluster_cpu_seconds", "cpu_ms_per_mb")
+    lost = (JIT, "compiler_seconds", "cluster_cpu_seconds", "cpu_ms_per_mb", "cpu_us_each")
     return {name: value for name, value in figures.items() if name not in lost}
 
 

@@ -11,12 +11,14 @@ import signal
 import subprocess
 import sys
 from collections import Counter
+from itertools import groupby
 from pathlib import Path
 
+import client_jvm
 import driver
 from clusters import PROGRAM, Cluster, Setup, running
 from report import table, table_line
-from rows import PAIR, PROCESSES, ROWS
+from rows import PAIR, PROCESSES, ROWS, SECURE_PAIR
 from trials import Trials
 
 USUAL_ROWS = ["32-producers", "single", "bulk", "read-cache", "100-partitions"]
@@ -33,6 +35,9 @@ def shares(profile: Path, cluster: Cluster) -> list[str]:
     samples = [sample for sample in map(SAMPLE.match, script.splitlines()) if sample]
     counts: Counter[str] = Counter()
     for sample in samples:
+        if int(sample["pid"]) in client_jvm.shared().own.pids:
+            counts["Client"] += 1
+            continue
         if int(sample["pid"]) not in cluster.pids:
             counts[{"swapper": "Idle", PROGRAM.name: "Client"}.get(sample["thread"], "Other")] += 1
             continue
@@ -71,17 +76,19 @@ def profile(side: Trials, name: str) -> list[str]:
 def main() -> None:
     # Samples are attributed by pid, so a row must not start or stop processes.
     known = [name for name, row in ROWS.items() if row.stage is PAIR and row.needs != PROCESSES]
+    known += [name for name, row in ROWS.items() if row.stage is SECURE_PAIR]
     names = sys.argv[1:] or USUAL_ROWS
     if not set(names) <= set(known):
         raise SystemExit(f"choose rows from {' '.join(known)}")
     if not shutil.which("perf"):
         raise SystemExit("this needs perf; on Debian, install linux-perf")
     driver.build()
-    with running("chronik", Setup()) as cluster:
-        side = Trials("Chronik", cluster)
-        print(table(["Row", *OF_CORES, *OF_CLUSTER], []))
-        for name in names:
-            print(table_line([name, *profile(side, name)]), flush=True)
+    print(table(["Row", *OF_CORES, *OF_CLUSTER], []))
+    for is_secure, neighbours in groupby(names, lambda name: ROWS[name].stage is SECURE_PAIR):
+        with running("chronik", Setup(is_secure=is_secure)) as cluster:
+            side = Trials("Chronik", cluster)
+            for name in neighbours:
+                print(table_line([name, *profile(side, name)]), flush=True)
 
 
 if __name__ == "__main__":

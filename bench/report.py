@@ -23,6 +23,7 @@ MORE, LESS = 1, -1
 FSYNC, DISK_RATE = "fsync_ms", "replica_mb_per_second"
 LIMITS = {FSYNC: "ms", DISK_RATE: "MB/s"}
 SHARES = {"Cores %": "cores_busy_percent", "Client %": "client_percent", "Disk %": "disk_busy_percent"}
+CATCH_UP = ("catch_up_ms", "ms from the last ack until all replicas had everything")
 WIDTH, TOP, LINE_HEIGHT, PARITY_X, DOUBLING_WIDTH = 820, 70, 22, 480, 75
 # The plot's axis, in doublings.
 LOWEST, HIGHEST = -3, 3
@@ -30,7 +31,7 @@ BETTER, WORSE, INK, GRID = "#0969da", "#d4760a", "#1f2328", "#d0d7de"
 
 
 class Measure(NamedTuple):
-    """A line of the table. Its ratio is the first side's figure divided by the second's."""
+    """A line of the table. Its ratio is the first side's figure divided by that of each other side."""
 
     title: str
     figure: str
@@ -42,6 +43,10 @@ class Measure(NamedTuple):
     shown: Sequence[str] = ()
 
 
+def percentiles(what: str, prefix: str) -> Measure:
+    return Measure(f"{what}, ms", f"{prefix}_p99_ms", LESS, shown=[f"{prefix}_p{at}_ms" for at in (50, 99, 999)])
+
+
 @dataclass
 class Result:
     """What a row has measured."""
@@ -51,8 +56,8 @@ class Result:
     runs: dict[str, list[Figures]]
     # By the name of the pass.
     failures: dict[str, str]
-    # Whether the sides had their rounds in turns.
-    is_paired: bool
+    # So many of the first sides had their rounds in turns.
+    paired_count: int
     is_trial: bool
     omission: str = ""
 
@@ -64,7 +69,7 @@ class Result:
             "rounds": list(zip_longest(*self.runs.values(), fillvalue={})),
             "failure": self.failure(),
             "omission": self.omission,
-            "is_paired": self.is_paired,
+            "paired_count": self.paired_count,
             "is_trial": self.is_trial,
         }
 
@@ -75,7 +80,7 @@ class Result:
             measures,
             runs={side: [one[at] for one in rounds if one[at]] for at, side in enumerate(saved["sides"])},
             failures={"": saved["failure"]} if saved["failure"] else {},
-            is_paired=saved["is_paired"],
+            paired_count=saved["paired_count"],
             is_trial=saved["is_trial"],
             omission=saved["omission"],
         )
@@ -113,21 +118,26 @@ class Line(NamedTuple):
     measure: Measure
     result: Result
 
-    def ratios(self) -> list[float]:
-        """That of each round if the sides took turns, or else that of the medians. A side without a result has none."""
+    def ratios(self, other: int) -> list[float]:
+        """The first side's ratio to the side at this index: in each round if they took turns, or else of the medians.
+
+        A side without a result has none.
+        """
         values = self.result.values(self.measure.figure)
-        if len(values) < 2 or not all(side and all(side) for side in values):
+        if other >= len(values) or not all(side and all(side) for side in (values[0], values[other])):
             return []
-        first, second = values if self.result.is_paired else ([median(side)] for side in values)
+        is_paired = other < self.result.paired_count
+        first, second = (side if is_paired else [median(side)] for side in (values[0], values[other]))
         return [a / b for a, b in zip(first, second, strict=True)]
 
-    def cells(self, has_machine: bool) -> list[str]:
+    def cells(self, side_count: int, has_machine: bool) -> list[str]:
         """The machine's figures are those of the whole row, and stand in its first line."""
         sides = [spread(values) for values in self.result.values(self.measure.figure)]
         if self.measure.shown:
             by_side = zip(*map(self.result.values, self.measure.shown), strict=True)
             sides = [brief([median(values) for values in side if values]) for side in by_side]
-        cells = [self.measure.title, *[*sides, ""][:2], spread(self.ratios())]
+        sides += [""] * (side_count - len(sides))
+        cells = [self.measure.title, *sides, *(spread(self.ratios(other)) for other in range(1, side_count))]
         if has_machine:
             is_first = self.measure == self.result.measures[0]
             cells += [cell if is_first else "" for cell in self.result.machine_cells()]
@@ -172,10 +182,12 @@ class Report:
         ]
 
     def grid(self, lines: list[Line], published: bool) -> str:
-        sides = max((list(line.result.runs) for line in lines), key=len)
+        sides = sides_of(lines)
+        ratios = [f"{sides[0]}/{other}" for other in sides[1:]] if len(sides) > 2 else ["Ratio"]
         has_machine = any(any(line.result.machine_cells()) for line in lines)
-        heading = ["Load", *[*sides, ""][:2], "Ratio", *([*SHARES, "Disk's limit"] if has_machine else [])]
-        rows = [line.cells(has_machine) + ([] if published else [line.result.flaw(self.max_jit)]) for line in lines]
+        heading = ["Load", *sides, *ratios, *([*SHARES, "Disk's limit"] if has_machine else [])]
+        flaws = ([] if published else [line.result.flaw(self.max_jit)] for line in lines)
+        rows = [line.cells(len(sides), has_machine) + flaw for line, flaw in zip(lines, flaws, strict=True)]
         if not published:
             return table([*heading, "Flaw"], rows)
         # These lines are copied into the manual, so a long one loses the spaces around its cells.
@@ -208,9 +220,14 @@ class Report:
         return "\n\n".join(block for block in blocks if block) + "\n"
 
     def svg(self) -> str:
-        lines = [line for line in self.lines(True) if line.ratios() and line.measure.better]
-        sides = list(lines[0].result.runs) if lines else ["", ""]
-        bottom, title = TOP + LINE_HEIGHT * len(lines), escape(f"{sides[0]} beside {sides[1]}: how many times better")
+        """The plot compares the first side with the last."""
+        sides = sides_of(self.lines(True))
+        last = len(sides) - 1
+        lines = [line for line in self.lines(True) if line.ratios(last) and line.measure.better]
+        bottom, title = (
+            TOP + LINE_HEIGHT * len(lines),
+            escape(f"{sides[0]} beside {sides[last]}: how many times better"),
+        )
         shapes = [
             f'<title>{title}</title><rect width="100%" height="100%" fill="white"/>',
             f'<text x="12" y="24" font-size="15" font-weight="600">{title}</text>',
@@ -220,7 +237,7 @@ class Report:
             x = position(factor, 1)
             shapes.append(f'<path d="M{x} {TOP - 12}V{bottom - 8}" stroke="{INK if factor == 1 else GRID}"/>')
             shapes.append(f'<text x="{x}" y="{bottom + 8}" text-anchor="middle">{factor:g}x</text>')
-        shapes += [bar(line, TOP + LINE_HEIGHT * at) for at, line in enumerate(lines)]
+        shapes += [bar(line, last, TOP + LINE_HEIGHT * at) for at, line in enumerate(lines)]
         frame = f'viewBox="0 0 {WIDTH} {bottom + 20}" font-family="sans-serif" font-size="12"'
         return "\n".join([f'<svg xmlns="http://www.w3.org/2000/svg" {frame} fill="{INK}">', *shapes, "</svg>\n"])
 
@@ -238,11 +255,19 @@ class Report:
         write(".svg", self.svg())
 
 
+def sides_of(lines: Sequence[Line]) -> list[str]:
+    """The names of the columns, of which there are at least two."""
+    sides = max((list(line.result.runs) for line in lines), key=len, default=[])
+    return sides + [""] * (2 - len(sides))
+
+
 def legend(lines: Sequence[Line]) -> list[str]:
     """How to read the cells of these lines."""
     notes = ["A figure with a range is the median of its rounds."]
     if any(line.measure.shown for line in lines):
         notes.append("Three latencies are p50/p99/p99.9, and their ratio is that of the p99.")
+    if any(line.measure.figure == "cpu_us_each" for line in lines):
+        notes.append("CPU µs are those of all servers, for each record, commit or transaction.")
     if any(any(line.result.machine_cells()) for line in lines):
         notes.append(
             "The last four columns have a figure for each side. They show how busy all cores were, the client's share "
@@ -282,9 +307,9 @@ def position(ratio: float, power: int) -> int:
     return round(PARITY_X + DOUBLING_WIDTH * min(max(doublings, LOWEST - 0.1), HIGHEST + 0.4))
 
 
-def bar(line: Line, y: int) -> str:
-    ratio, power = median(line.ratios()), line.measure.better
-    ends = [position(one, power) for one in line.ratios()]
+def bar(line: Line, other: int, y: int) -> str:
+    ratio, power = median(line.ratios(other)), line.measure.better
+    ends = [position(one, power) for one in line.ratios(other)]
     colour = BETTER if ratio**power >= 1 else WORSE
     return (
         f'<text x="12" y="{y + 4}">{escape(line.measure.title)}</text>'

@@ -2,6 +2,7 @@
 
 The clusters of a pass run side by side, and get each load in turns. Chronik and Kafka each have a pass of their own: an
 idle Kafka takes CPU time, and cannot be suspended without losing its brokers' sessions. Other comparisons have one.
+Several builds of Chronik share their pass.
 """
 
 import signal
@@ -24,11 +25,13 @@ from trials import HEALTH_TIMEOUT, Trials
 
 # The warm-up ends early once the compilers have had less than this percentage in each of its loads.
 WARM_PERCENT = 6
+# Beside a cluster without JVMs, only that of the clients has to get warm. It gets this share of the warm-up's time.
+CLIENT_WARM_UP_SHARE = 0.3
 # For stopping the clusters and deleting their files.
 STOP_SECONDS = 45
 # The share of a row's time that does not follow the scale, such as that for creating topics.
 FIXED_SHARE = 0.3
-SHOWN = ["ack_p50_ms", "cores_busy_percent", "disk_busy_percent", JIT]
+SHOWN = ["ack_p50_ms", "catch_up_ms", "cores_busy_percent", "disk_busy_percent", JIT]
 PROBES = {FSYNC: machine.fsync_ms, DISK_RATE: machine.replica_mb_per_second}
 
 # The warm-up. A JVM compiles only the branches that it has seen, and compiles a method again when it meets a new one.
@@ -42,7 +45,6 @@ MIX: dict[str, Callable[[Trials], Figures]] = {
     "32 producers": Trials.small_producers,
     "single records": Trials.single,
 }
-MIX_WITH_TLS = {"TLS": lambda side: latencies.with_tls(side, 12, seconds=2, rate=5_000), **MIX}
 
 
 class Stage(NamedTuple):
@@ -71,6 +73,8 @@ class Row(NamedTuple):
     # Whether each run takes --latency-seconds, which `seconds` leaves out.
     lasts_latency_seconds: bool = False
     wants_warm_up: bool = True
+    # Whether the warm-up runs this row's load for it, in place of MIX. That also warms the JVM of its clients.
+    is_own_warm_up: bool = False
 
 
 class OutOfTime(BaseException):
@@ -83,14 +87,31 @@ def rounds_of(row: Row, args: Namespace) -> int:
 
 
 def planned_seconds(rows: Sequence[Row], args: Namespace) -> float:
-    """For both sides."""
+    """For one side."""
     factor = FIXED_SHARE + (1 - FIXED_SHARE) * args.scale
 
     def round_seconds(row: Row) -> float:
         loads = 2 * args.latency_seconds if row.lasts_latency_seconds else 0
         return float(loads + row.seconds * factor / (1 if row.is_long else 3))
 
-    return sum(rounds_of(row, args) * round_seconds(row) for row in rows)
+    return sum(rounds_of(row, args) * round_seconds(row) for row in rows) / 2
+
+
+def sides_by_pass(args: Namespace) -> dict[str, list[str]]:
+    """The names of the sides. Kafka is last, so that its warm-up can have the time that is left."""
+    if not args.alone:
+        # Other comparisons have two sides, whose names only their stage has.
+        return {"": list(args.builds) if args.against else ["", ""]}
+    sides = {"Chronik": list(args.builds), "Kafka": ["Kafka"]}
+    return {name: names for name, names in sides.items() if name.lower() in args.systems}
+
+
+def planned_total_seconds(rows: Sequence[Row], args: Namespace) -> float:
+    """For all sides, with the warm-ups."""
+    warm_ups = len({row.stage for row in rows if row.stage.has_warm_up}) * bool(args.first or "kafka" in args.systems)
+    warm_ups_of_clients = CLIENT_WARM_UP_SHARE * len({row.stage for row in rows if row.is_own_warm_up})
+    side_count = sum(map(len, sides_by_pass(args).values()))
+    return float(side_count * planned_seconds(rows, args) + (warm_ups + warm_ups_of_clients) * args.warm_up_seconds)
 
 
 class Session:
@@ -100,10 +121,7 @@ class Session:
         self.report = report
         self.began = time.monotonic()
         self.end: float = self.began + max(args.seconds - STOP_SECONDS, args.seconds / 2)
-        # The systems of each pass, by its name. Kafka is last, so that its warm-up can have the time that is left.
-        self.passes: dict[str, list[str]] = {"": args.systems}
-        if args.alone:
-            self.passes = {system.title(): [system] for system in sorted(args.systems)}
+        self.passes = sides_by_pass(args)
         self.pass_name = ""
         self.clusters = ExitStack()
         self.stage: Stage | None = None
@@ -120,7 +138,7 @@ class Session:
                 row.measures,
                 runs={},
                 failures=dict.fromkeys(self.passes, "the run ended before it"),
-                is_paired=not self.args.alone,
+                paired_count=len(next(iter(self.passes.values()))),
                 is_trial=self.args.rounds < ROUNDS_MIN,
             )
         signal.signal(signal.SIGALRM, time_is_over)
@@ -165,13 +183,16 @@ class Session:
         except (Exception, SystemExit) as failure:
             traceback.print_exc()
             result.failures[self.pass_name], self.has_failed = str(failure) or type(failure).__name__, True
-            if self.pass_name:
-                # The side keeps its column.
-                result.runs.setdefault(self.pass_name, [])
+            # The sides keep their columns.
+            for side in filter(None, self.passes[self.pass_name]):
+                result.runs.setdefault(side, [])
         self.report.save()
 
     def spare_seconds(self, rows_left: Sequence[Row]) -> float:
-        return self.end - time.monotonic() - planned_seconds(rows_left, self.args) / (2 if self.args.alone else 1)
+        later = list(self.passes.values())[list(self.passes).index(self.pass_name) + 1 :]
+        needed = len(self.passes[self.pass_name]) * planned_seconds(rows_left, self.args)
+        needed += sum(map(len, later)) * planned_seconds(list(self.rows.values()), self.args)
+        return self.end - time.monotonic() - needed
 
     def prepare(self, stage: Stage) -> None:
         """Leaves healthy clusters without topics. A warm JVM is kept if it has survived a failure."""
@@ -181,7 +202,7 @@ class Session:
             self.sides = stage.start(self.clusters, Namespace(**vars(self.args) | {"systems": self.systems()}))
             for side in self.sides:
                 side.factor, side.partitions_max = self.args.scale, self.args.partitions_max
-                side.latency_seconds = self.args.latency_seconds
+                side.latency_seconds, side.shape_changes = self.args.latency_seconds, self.args.shape_changes
                 if not side.cluster.is_local:
                     self.clusters.callback(leave, side)
             self.stage, self.has_failed, self.cold = stage, False, list(self.sides)
@@ -196,18 +217,24 @@ class Session:
             self.has_failed = False
 
     def systems(self) -> list[str]:
-        return self.passes[self.pass_name]
+        return [self.pass_name.lower()] if self.pass_name else list(self.args.systems)
 
     def warm_up_all(self, rows_left: Sequence[Row]) -> None:
-        cold, self.cold = [side for side in self.cold if side.cluster.has_jvm or not side.cluster.is_local], []
-        seconds = min(self.args.warm_up_seconds, self.spare_seconds(rows_left) + self.args.grace_seconds / 2)
-        for side in cold if self.stage and self.stage.has_warm_up else []:
-            self.warm_up(side, seconds / len(cold))
+        cold, self.cold = self.cold, []
+        rows = {name: row for name, row in self.rows.items() if row.stage is self.stage and row.stage.has_warm_up}
+        mix = {name: row.run for name, row in rows.items() if row.is_own_warm_up}
+        seconds = self.args.warm_up_seconds
+        # A given cluster may have JVMs whose compilers cannot be seen, so it gets the whole time.
+        if not any(side.cluster.has_jvm or not side.cluster.is_local for side in cold):
+            seconds *= CLIENT_WARM_UP_SHARE
+        elif any(row.wants_warm_up and not row.is_own_warm_up for row in rows.values()):
+            mix = MIX | mix
+        seconds = min(seconds, self.spare_seconds(rows_left) + self.args.grace_seconds / 2)
+        for side in cold if mix else []:
+            self.warm_up(side, mix, seconds / len(cold))
 
-    def warm_up(self, side: Trials, seconds: float) -> None:
-        """A given cluster may have JVMs whose compilers cannot be seen, so it gets the whole time."""
+    def warm_up(self, side: Trials, mix: Mapping[str, Callable[[Trials], Figures]], seconds: float) -> None:
         deadline = time.monotonic() + seconds
-        mix = MIX_WITH_TLS if side.cluster.setup.kafka_offers_tls else MIX
         shares: deque[float] = deque([100] * len(mix), len(mix))
         side.is_warming_up = True
         try:
@@ -216,6 +243,9 @@ class Session:
                     if time.monotonic() >= deadline or max(shares) < WARM_PERCENT:
                         break
                     try:
+                        if name in self.rows and self.rows[name].is_own_warm_up:
+                            # A row expects no topics but its own.
+                            side.release()
                         figures = run(side)
                     except Exception, SystemExit:
                         traceback.print_exc()

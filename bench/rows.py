@@ -7,20 +7,20 @@ from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 
+import default_clients
 import latencies
 from capped_disk import Volume
 from clusters import RAM_DISK, Given, Setup, running
 from counting import Figures
 from relay import Link
-from report import DISK_RATE, FSYNC, LESS, MORE, Measure
+from report import CATCH_UP, DISK_RATE, FSYNC, LESS, MORE, Measure, percentiles
 from rounds import Row, Stage
-from trials import JAVA_BATCHES, Trials
+from trials import Trials
 
 ACCESS = ("ca_file", "user", "password_file")
 # The members of 1,000 groups, and a process's other files.
 CROWD_CONNECTIONS = 12_000
-TLS_ROW = "latency-tls"
-COMPLETE = Setup(chronik_flags=["--secure", "--console-port=0"])
+COMPLETE = Setup(is_secure=True, chronik_flags=["--console-port=0"])
 
 
 def setup_of(args: Namespace) -> Setup:
@@ -28,7 +28,6 @@ def setup_of(args: Namespace) -> Setup:
         args.kafka_libs,
         args.kafka_heap,
         [*args.kafka_setting, *(["log.flush.interval.messages=1"] if args.kafka_fsync else [])],
-        kafka_offers_tls=TLS_ROW in args.rows,
         keep=args.keep,
         parent=RAM_DISK if args.ram_disk else None,
         between_brokers=Link(args.round_trip_ms) if args.round_trip_ms else None,
@@ -43,32 +42,31 @@ def given(args: Namespace, which: str) -> Trials:
     return Trials(flags[f"{which}_name"], Given(flags[which], access))
 
 
-def pair(stack: ExitStack, args: Namespace, connections: int = 10_000) -> list[Trials]:
+def pair(stack: ExitStack, args: Namespace, connections: int = 10_000, is_secure: bool = False) -> list[Trials]:
     if args.first:
         return [given(args, "first"), given(args, "second")]
     # Thousands of partitions or members need more than the usual 1,024 files.
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    setup = setup_of(args)
-    sides = {system.title(): (system, setup) for system in sorted(args.systems)}
-    if args.against:
-        sides = {"This": ("chronik", setup), "Other": ("chronik", replace(setup, chronik_folder=args.against))}
-    return [Trials(name, stack.enter_context(running(*how, connections))) for name, how in sides.items()]
+    setup = replace(setup_of(args), is_secure=is_secure)
+    if args.systems == ["kafka"]:
+        return [Trials("Kafka", stack.enter_context(running("kafka", setup, connections)))]
+    return builds(stack, args, setup, connections)
+
+
+def builds(stack: ExitStack, args: Namespace, setup: Setup, connections: int = 10_000) -> list[Trials]:
+    setups = {name: replace(setup, chronik_folder=folder) for name, folder in args.builds.items()}
+    return [Trials(name, stack.enter_context(running("chronik", one, connections))) for name, one in setups.items()]
 
 
 def complete(stack: ExitStack, args: Namespace) -> list[Trials]:
-    if "chronik" not in args.systems:
-        return []
-    return [Trials("Chronik", stack.enter_context(running("chronik", replace(COMPLETE, keep=args.keep))))]
+    return builds(stack, args, replace(COMPLETE, keep=args.keep)) if "chronik" in args.systems else []
 
 
 PAIR = Stage(pair, has_warm_up=True)
+SECURE_PAIR = Stage(partial(pair, is_secure=True), has_warm_up=True)
 CROWDED = Stage(partial(pair, connections=CROWD_CONNECTIONS))
 PROCESSES = "local processes"
-
-
-def percentiles(what: str, prefix: str) -> Measure:
-    return Measure(f"{what}, ms", f"{prefix}_p99_ms", LESS, shown=[f"{prefix}_p{at}_ms" for at in (50, 99, 999)])
 
 
 def latency(what: str, run: Callable[[Trials], Figures], seconds: int, *more: Measure) -> Row:
@@ -77,8 +75,9 @@ def latency(what: str, run: Callable[[Trials], Figures], seconds: int, *more: Me
 
 
 def bulk(what: str, run: Callable[[Trials], Figures], seconds: int) -> Row:
-    measure = Measure(f"bulk, {what}: MB/s", "mb_per_second", MORE)
-    return Row(PAIR, run, seconds, [measure], probe=DISK_RATE)
+    rate = Measure(f"bulk, {what}: MB/s", "mb_per_second", MORE, CATCH_UP)
+    cpu = Measure(f"bulk, {what}: CPU ms per MB", "cpu_ms_per_mb", LESS)
+    return Row(PAIR, run, seconds, [rate, cpu], probe=DISK_RATE)
 
 
 def groups(protocol: str) -> Row:
@@ -98,19 +97,20 @@ MEMORY = Measure("idle memory: MiB", "cluster_memory_mib")
 START = Measure("start: s", "start_seconds", LESS)
 RESTART = Measure("restart: s until it leads", "restart_seconds", LESS)
 FAILOVER = Measure("failover: s", "failover_seconds", LESS)
-SMALL = Measure("32 producers: records/s", "records_per_second", MORE)
-TRANSACTIONS = Measure("transactions/s", "transactions_per_second", MORE)
+SMALL = [
+    Measure("32 producers: records/s", "records_per_second", MORE),
+    Measure("32 producers: CPU µs", "cpu_us_each", LESS),
+]
+TRANSACTIONS = [
+    Measure("transactions/s", "transactions_per_second", MORE),
+    Measure("transactions: CPU µs", "cpu_us_each", LESS),
+]
 SINGLE = Measure("single records: p99 ms", "ack_p99_ms", LESS)
 BESIDE = Measure("beside bulk: p99 ms", "ack_p99_ms", LESS, ("other_mb_per_second", "MB/s of the bulk load"))
-BULK = [
-    Measure("bulk, 12 partitions: MB/s", "mb_per_second", MORE),
-    Measure("bulk: CPU ms per MB", "cpu_ms_per_mb", LESS),
-]
 SUSTAINED = [
     Measure("bulk, sustained: MB/s", "mb_per_second", MORE, ("write_factor", "disk bytes per byte and replica")),
-    Measure("bulk, sustained: CPU ms per MB", "cpu_ms_per_mb", LESS),
+    Measure("bulk, sustained: CPU ms per MB", "cpu_ms_per_mb", LESS, CATCH_UP),
 ]
-JAVA = [SUSTAINED[0]._replace(title="Java's batches, sustained: MB/s")]
 READ = Measure("cached reads: MB/s", "read_mb_per_second", MORE, ("read_factor", "disk bytes per byte"))
 WIDE = [
     # Not in the plot: a cluster that cannot take this rate has a latency that only grows with the load's length.
@@ -123,32 +123,28 @@ WIDEST = [
     Measure("10,000 partitions: CPU ms per MB", "cpu_ms_per_mb"),
 ]
 
+JAVA_LOADS = ["steady", "highest", "commits", "share", "backlog", "write", "keys", "lz4"]
+USUAL = [*(f"java-{load}" for load in JAVA_LOADS), "librdkafka-backlog", "librdkafka-write", "librdkafka-keys"]
+PLAIN_ROWS = default_clients.rows(PAIR, False, USUAL)
+TLS_ROWS = default_clients.rows(SECURE_PAIR, True, ["java-steady", "java-backlog", "java-write"])
+
 # In the order in which they run. Large loads disturb later latencies, and a restart leaves a cold JVM.
 ROWS = {
     "idle-memory": Row(Stage(complete), Trials.idle, 35, [MEMORY], PROCESSES),
     "start": Row(PAIR, Trials.first_record, 30, [START], PROCESSES, is_long=True, wants_warm_up=False),
-    "32-producers": Row(PAIR, Trials.small_producers, 45, [SMALL], probe=FSYNC),
-    "transactions": Row(PAIR, Trials.transactions, 45, [TRANSACTIONS], probe=FSYNC),
+    "32-producers": Row(PAIR, Trials.small_producers, 45, SMALL, probe=FSYNC),
+    "transactions": Row(PAIR, Trials.transactions, 45, TRANSACTIONS, probe=FSYNC),
     "single": Row(PAIR, Trials.single, 70, [SINGLE], probe=FSYNC, is_default=False),
     "latency-100": latency("100 partitions", partial(latencies.keyed, partitions=100), 25),
-    TLS_ROW: latency("TLS", partial(latencies.with_tls, partitions=100), 30)._replace(needs=PROCESSES),
     "latency-1000": latency("1,000 partitions", partial(latencies.keyed, partitions=1_000), 55),
-    "bulk": Row(PAIR, partial(Trials.bulk, seconds=8), 90, BULK, probe=DISK_RATE, is_default=False),
+    **PLAIN_ROWS,
+    "bulk": bulk("12 partitions", partial(Trials.bulk, seconds=8), 90)._replace(is_default=False),
     "beside-bulk": Row(PAIR, Trials.beside_bulk, 95, [BESIDE], probe=FSYNC),
     "fsync": bulk("both with fsync", partial(Trials.bulk, fsync=True), 65),
     "1-partition": bulk("1 partition", partial(Trials.bulk, partitions=1), 65)._replace(is_default=False),
     "read-cache": Row(PAIR, Trials.read_from_cache, 60, [READ], "local files, to load them into the page cache"),
     "100-partitions": bulk("100 partitions", partial(Trials.bulk, partitions=100), 75),
     "sustained": Row(PAIR, Trials.sustained_bulk, 95, SUSTAINED, probe=DISK_RATE, is_long=True),
-    "java-batches": Row(
-        PAIR,
-        lambda side: side.sustained_bulk(100, **JAVA_BATCHES),
-        120,
-        JAVA,
-        probe=DISK_RATE,
-        is_long=True,
-        is_default=False,
-    ),
     "1000-partitions": bulk("1,000 partitions", partial(Trials.bulk, partitions=1_000, keep=True), 120)._replace(
         disturbs=True
     ),
@@ -162,6 +158,7 @@ ROWS = {
         needs=PROCESSES, disturbs=True
     ),
     "failover": Row(PAIR, latencies.failover, 50, [FAILOVER], PROCESSES, is_long=True, disturbs=True),
+    **{name: row._replace(needs=PROCESSES) for name, row in TLS_ROWS.items()},
     "classic-groups": groups("classic"),
     "consumer-groups": groups("consumer"),
 }

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Runs the benchmarks. docs/benchmarks.md has their method.
 
-  bench/run.py [FLAG...]             Chronik beside Apache Kafka, beside another build, or two given clusters
-  bench/run.py security [FLAG...]    the cost of TLS and of ACLs
+  bench/run.py [FLAG...]             Chronik beside Apache Kafka and other builds, or two given clusters
+  bench/run.py security [FLAG...]    the cost of ACLs
   bench/run.py mirror [FLAG...]      a mirror beside MirrorMaker 2
   bench/run.py counts [SUBJECT...]   figures that hardly depend on the machine
   bench/run.py requests [FLAG...]    instructions, allocations, system calls and thread switches of small requests
@@ -12,6 +12,7 @@ CHRONIK_BIN_DIR names the folder of the program `chronik`. The exit code is 1 if
 """
 
 import argparse
+import fnmatch
 import importlib
 import inspect
 import pkgutil
@@ -26,6 +27,7 @@ import traceback
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
+import client_jvm
 import driver
 import mirror
 import rows
@@ -33,11 +35,12 @@ import security
 from capped_disk import is_available
 from clusters import BIN, RAM_DISK, ROOT, SYSTEMS, Setup
 from counting import rounded
+from default_clients import RECORD_BYTES_MAX, RECORD_BYTES_MIN
 from full_disks import roll_on_full_disks
 from machine import CORES, MEMORY_GIB, REPLICAS
 from report import JIT_PERCENT_MAX, Report, table, table_line
 from request_counts import count_requests
-from rounds import STOP_SECONDS, Row, Session, planned_seconds
+from rounds import STOP_SECONDS, Row, Session, planned_total_seconds
 from trials import DISK_BYTES, LATENCY_SECONDS, sustained_bytes
 
 SUITES = {"security": security.ROWS, "mirror": mirror.ROWS}
@@ -49,10 +52,18 @@ WAL_FACTOR = 1.3
 OUTPUT = ROOT / "target" / "bench"
 # The volumes are in memory.
 CLOUD_GIB = 20
-CLOUD_ROWS = ["32-producers", "transactions", "single", "latency-100", "beside-bulk", "sustained", "java-batches"]
+CLOUD_ROWS = ["32-producers", "transactions", "single", "latency-100", "beside-bulk", "sustained", "java-keys"]
+# The flags that vary the loads of default clients: the field of `Shape` that each sets, and its help.
+SHAPE_FLAGS = {
+    "record-bytes": ("size", f"of each event, from {RECORD_BYTES_MIN} to {RECORD_BYTES_MAX:,}; default: 1,000"),
+    "partitions": ("partitions", "default: 100 with keys, and otherwise 12"),
+    "producers": ("producers", "in the writes and the mix; default: 1"),
+    "consumers": ("consumers", "groups of one member, or the workers of the share group; default: 1, and 3 in the mix"),
+    "rate": ("rate", "records/s of the mix, and the first try for its highest rate; default: 10,000, up to 10 MB/s"),
+}
 # Flags that change the defaults of others.
 PRESETS: dict[str, dict[str, object]] = {
-    "against": {"rows": ["32-producers", "single", "bulk"], "scale": 0.3},
+    "against": {"rows": ["32-producers", "single", "bulk"], "scale": 0.3, "systems": ["chronik"]},
     "cloud": {"rows": CLOUD_ROWS, "round_trip_ms": 1},
     "brief": {"rounds": 2, "scale": 0.5, "warm_up_seconds": 170},
     "long": {"rounds": 5, "scale": 2},
@@ -69,13 +80,13 @@ PRESETS: dict[str, dict[str, object]] = {
 
 
 def some_of(known: Collection[str]) -> Callable[[str], list[str]]:
-    """A parser for a comma-separated list of these names."""
+    """A parser for a comma-separated list of these names, in which `*` stands for any text."""
 
     def parse(text: str) -> list[str]:
-        names = text.split(",")
-        if not set(names) <= set(known):
+        found = [fnmatch.filter(known, pattern) for pattern in text.split(",")]
+        if not all(found):
             raise argparse.ArgumentTypeError(f"choose from {','.join(known)}")
-        return names
+        return [name for names in found for name in names]
 
     return parse
 
@@ -86,7 +97,7 @@ def arguments(suite: str, known: Mapping[str, Row], words: list[str]) -> argpars
     others = [name for name in known if name not in usual]
     listed = f"default: {', '.join(usual)}" + (f"; also: {', '.join(others)}" if others else "")
     add = parser.add_argument
-    add("--rows", type=some_of(known), default=usual, help=listed)
+    add("--rows", type=some_of(known), default=usual, help=f"names, in which * is any text; {listed}")
     add("--merge", action="store_true", help="keep the other rows of the earlier results")
     add("--rounds", type=int, default=3, help="of each row, and a third as many of a long one; default: 3")
     add("--scale", type=float, default=1, help="multiplies the time and the size of each run")
@@ -95,16 +106,18 @@ def arguments(suite: str, known: Mapping[str, Row], words: list[str]) -> argpars
     add("--latency-seconds", type=float, help=f"of each latency row; default: {LATENCY_SECONDS:g} times the scale")
     add("--max-jit", type=float, default=JIT_PERCENT_MAX, help="JVMs are cold above this %% of compiling; at most 10")
     add("--attempts", type=int, default=10, help="of a run whose JVMs are cold; default: %(default)s")
-    add("--brief", action="store_true", help="--rounds 2 --scale 0.5 --warm-up-seconds 170: planned for 18 minutes")
+    add("--brief", action="store_true", help="--rounds 2 --scale 0.5 --warm-up-seconds 170")
     add("--long", action="store_true", help="--rounds 5 --scale 2")
     add("--quick", action="store_true", help="--scale 0.5 --attempts 1 --warm-up-seconds 0")
     add("--smoke", action="store_true", help="only tries the rows: one tiny round, no warm-up, at most 100 partitions")
-    heap = security.KAFKA_HEAP if suite == "security" else Setup.kafka_heap
-    add("--kafka-heap", default=heap, help="of each broker; default: %(default)s")
+    add("--kafka-heap", default=Setup.kafka_heap, help="of each broker; default: %(default)s")
     add("--output", type=Path, default=OUTPUT, help="folder of the report")
     parser.set_defaults(partitions_max=sys.maxsize, first=None, second=None, against=None, ram_disk=False)
     parser.set_defaults(kafka_libs=Setup.kafka_libs, systems=list(SYSTEMS), cloud=None, wal_volumes=False)
     if not suite:
+        shapes = parser.add_argument_group("the rows java-* and librdkafka-*")
+        for flag, (name, meaning) in SHAPE_FLAGS.items():
+            shapes.add_argument(f"--{flag}", dest=name, type=int, metavar="N", help=meaning)
         add_cluster_flags(parser)
     for name, defaults in PRESETS.items():
         if getattr(parser.parse_args(words), name):
@@ -116,12 +129,16 @@ def arguments(suite: str, known: Mapping[str, Row], words: list[str]) -> argpars
     args.latency_seconds = args.latency_seconds or LATENCY_SECONDS * args.scale
     if args.warm_up_seconds is None:
         args.warm_up_seconds = WARM_UP_SECONDS * min(1, args.scale)
-    args.alone = not (suite or args.first or args.against)
+    args.shape_changes = shape_changes(parser, args)
+    args.builds = builds(args.against or [])
+    if args.against and "chronik" not in args.systems:
+        parser.error("--against needs chronik in --systems")
+    args.alone = not (suite or args.first) and (not args.against or "kafka" in args.systems)
     if not 0 <= args.max_jit <= JIT_PERCENT_MAX:
         parser.error(f"--max-jit must be from 0 to {JIT_PERCENT_MAX}")
     if args.cloud is not None and not (args.cloud > 0 and is_available() and not args.ram_disk):
         parser.error("--cloud needs a latency above 0, root, FUSE and loop devices, and excludes --ram-disk")
-    if args.cloud and (args.scale > 1 or args.keep or CLOUD_GIB * (2 if args.against else 1) > MEMORY_GIB):
+    if args.cloud and (args.scale > 1 or args.keep or CLOUD_GIB * len(args.builds) > MEMORY_GIB):
         parser.error(
             f"--cloud needs {CLOUD_GIB} GiB of memory for each cluster, and excludes --keep and --scale above 1"
         )
@@ -137,10 +154,27 @@ def arguments(suite: str, known: Mapping[str, Row], words: list[str]) -> argpars
     return args
 
 
+def shape_changes(parser: argparse.ArgumentParser, args: argparse.Namespace) -> dict[str, int]:
+    changes = {name: vars(args)[name] for name, _ in SHAPE_FLAGS.values() if vars(args).get(name) is not None}
+    for flag, (name, _) in SHAPE_FLAGS.items():
+        if changes.get(name, 1) < 1:
+            parser.error(f"--{flag} must be above 0")
+    if not RECORD_BYTES_MIN <= changes.get("size", RECORD_BYTES_MIN) <= RECORD_BYTES_MAX:
+        parser.error(f"--record-bytes must be from {RECORD_BYTES_MIN} to {RECORD_BYTES_MAX}")
+    return changes
+
+
+def builds(others: list[Path]) -> dict[str, Path]:
+    """The folder of each build of Chronik, by its column in the report."""
+    named = {f"Other {at}" if len(others) > 1 else "Other": folder for at, folder in enumerate(others, 1)}
+    return {"This" if others else "Chronik": BIN, **named}
+
+
 def add_cluster_flags(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument_group("clusters on this machine").add_argument
-    add("--against", type=Path, metavar="FOLDER", help="its `chronik` takes Kafka's place, by default in three rows")
-    add("--systems", type=some_of(SYSTEMS), default=list(SYSTEMS), help="default: chronik,kafka")
+    against = "its `chronik` runs in turns with this one, by default in three rows and without Kafka; may be repeated"
+    add("--against", type=Path, action="append", metavar="FOLDER", help=against)
+    add("--systems", type=some_of(SYSTEMS), default=list(SYSTEMS), help="default: chronik,kafka; see --against")
     add("--kafka-libs", type=Path, default=Setup.kafka_libs, help="folder of Apache Kafka's jars")
     add("--kafka-setting", action="append", default=[], metavar="NAME=VALUE", help="for its brokers; may be repeated")
     add("--kafka-fsync", action="store_true", help="Kafka fsyncs before each ack in all rows, as Chronik does")
@@ -187,16 +221,18 @@ def method(args: argparse.Namespace) -> list[str]:
     else:
         programs = program_version(BIN)
         if args.against:
-            programs = f"This: {programs} in {BIN}; other: {program_version(args.against)} in {args.against}"
-        elif "kafka" in args.systems:
+            programs = "; ".join(f"{name}: {program_version(one)} in {one}" for name, one in args.builds.items())
+        if "kafka" in args.systems:
             if not (jar := next(args.kafka_libs.glob("kafka_2.13-*.jar"), None)):
                 raise SystemExit(f"no Apache Kafka in {args.kafka_libs}: run scripts/install-test-tools.sh")
             java = " ".join(first_line("java", "--version").split()[:2])
             programs += f"; Apache Kafka {jar.stem.partition('-')[2]} on {java}, with heaps of {args.kafka_heap}"
-        sharing = "Each cluster runs alone, and shares with its clients" if args.alone else "Clusters and clients share"
+        sharing = "Each system runs alone, and shares with its clients" if args.alone else "Clusters and clients share"
         lines = [programs, f"{sharing} {machine}."]
     flags = [*variations(args), *(["--smoke"] if args.smoke else [])]
     flags += [f"--scale {args.scale:g}"] if args.scale != 1 else []
+    changes = args.shape_changes
+    flags += [f"--{flag} {changes[name]}" for flag, (name, _) in SHAPE_FLAGS.items() if name in changes]
     if args.latency_seconds != LATENCY_SECONDS * args.scale:
         flags.append(f"--latency-seconds {args.latency_seconds:g}")
     return [*lines, f"Flags: {' '.join(flags)}"] if flags else lines
@@ -204,7 +240,7 @@ def method(args: argparse.Namespace) -> list[str]:
 
 def check_disk(args: argparse.Namespace) -> None:
     folder = RAM_DISK if args.ram_disk else tempfile.gettempdir()
-    sustained = WAL_FACTOR * REPLICAS * sustained_bytes() if {"sustained", "java-batches"} & set(args.rows) else 0
+    sustained = WAL_FACTOR * REPLICAS * sustained_bytes() if "sustained" in args.rows else 0
     if (free := shutil.disk_usage(folder).free) < (needed := max(DISK_BYTES, sustained) * args.scale):
         raise SystemExit(
             f"these loads need {needed / 1e9:.1f} GB, and {folder} has {free / 1e9:.1f} GB free: "
@@ -216,7 +252,7 @@ def compare(suite: str, words: list[str]) -> bool:
     known = SUITES.get(suite, rows.ROWS)
     args = arguments(suite, known, words)
     chosen = {name: row for name, row in known.items() if name in args.rows}
-    planned = planned_seconds(list(chosen.values()), args) + args.warm_up_seconds
+    planned = planned_total_seconds(list(chosen.values()), args)
     args.grace_seconds = 0
     if not args.seconds:
         args.seconds = max(BRIEF_SECONDS if args.brief else SECONDS, planned + STOP_SECONDS)
@@ -225,6 +261,9 @@ def compare(suite: str, words: list[str]) -> bool:
     report = Report(args.output / name, method(args), args.max_jit)
     if not (args.first or args.cloud):
         check_disk(args)
+    if any(row.is_own_warm_up for row in chosen.values()):
+        client_jvm.librdkafka()
+    print(f"the run is planned for {min(planned, args.seconds) / 60:.0f} minutes", file=sys.stderr)
     report.begin(args.merge, {name: row.measures for name, row in known.items()})
     driver.build()
     Session(chosen, args, report).measure_all()

@@ -1,14 +1,12 @@
-"""The rows of `make bench ARGS=security`. Each compares two clusters.
+"""The row of `make bench ARGS=security`, which compares two secured clusters.
 
-Kafka's differ only in TLS. Chronik's differ in `--secure`, which adds SCRAM logins and authorization to TLS. In the row
-for ACLs both are secure: one has the ACLs, and the other has none and allows everyone.
+One has the ACLs of a company, and the other has none and allows everyone.
 """
 
 import base64
 import json
 import re
 import ssl
-import tempfile
 from argparse import Namespace
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
@@ -17,25 +15,20 @@ from http.client import HTTPSConnection
 from itertools import count, islice
 from pathlib import Path
 
-from clusters import CERTIFICATE, Cluster, Setup, cpu_seconds, kafka_certificate, running
+from clusters import Cluster, Setup, cpu_seconds, running
 from counting import Figures
-from machine import MEMORY_GIB
 from records import Load, scale
 from report import Measure
 from rounds import Row, Stage
-from trials import Trials, compiler_share, own_cpu_seconds
+from trials import Trials
 
 ACL_COUNT = 10_000
 ACLS_AT_ONCE = 1_000
 USER = "billing"
 TOPIC_PREFIX = "team-7.billing."
-BULK = Load(200_000)
 # Each record is a request. With more partitions, handshakes of more connections would hide part of the difference.
 SMALL = Load(20_000, size=256, partitions=1, producers=16, linger="0s", in_flight=1)
-# Six JVMs run at once, and each touches its whole heap. Together they get up to half of the memory, but 1 GiB each at
-# least: G1 needs enough of its 16 MiB regions.
-KAFKA_HEAP = f"{min(6, max(1, round(MEMORY_GIB) // 12))}G"
-SECURE = Setup(chronik_flags=["--secure"])
+SECURE = Setup(is_secure=True)
 
 
 def post(cluster: Cluster, path: str, body: object) -> None:
@@ -80,17 +73,6 @@ def acls_of_a_company() -> Iterator[dict[str, str]]:
         yield acl(user, "READ", f"{team}payroll", permission="DENY")
 
 
-def write_and_read(side: Trials) -> Figures:
-    shape = scale(BULK, side.factor)
-    with side.topic(shape.partitions) as topic:
-        side.settle()
-        written = side.write(topic, shape, read=False)
-        read = side.run("read", topic, records=shape.records)
-    reading = {"read_mb_per_second": read["read_mb_per_second"]}
-    reading["read_cpu_ms_per_mb"] = 1e3 * own_cpu_seconds(read) / read["mb"]
-    return written | reading | compiler_share([written, read])
-
-
 def small_requests(side: Trials) -> Figures:
     shape, gateway = scale(SMALL, side.factor), {}
 
@@ -101,36 +83,18 @@ def small_requests(side: Trials) -> Figures:
     # Services save their image, with all ACLs, shortly after a topic is created. So all rounds share one.
     with side.topic(shape.partitions, keep=True) as topic:
         side.settle()
-        figures = side.write(topic, shape, user=USER)
+        # This user may not describe the cluster's replicas.
+        figures = side.write(topic, shape, user=USER, replicas=0)
     return figures | {
         "gateway_us": 1e6 * (gateway["end"] - gateway["begin"]) / figures["records"],
         "cluster_us": 1e6 * figures["cluster_cpu_seconds"] / figures["records"],
     }
 
 
-def sides(stack: ExitStack, system: str, with_it: Setup, without: Setup) -> list[Trials]:
-    setups = {"With": with_it, "Without": without}
-    return [Trials(name, stack.enter_context(running(system, setup))) for name, setup in setups.items()]
-
-
-def kafka_tls(stack: ExitStack, args: Namespace) -> list[Trials]:
-    folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-    # The listeners keep their names.
-    protocols = "listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:SSL"
-    settings = [protocols, "ssl.client.auth=requested", *kafka_certificate(folder)]
-    plain = Setup(kafka_heap=args.kafka_heap)
-    both = sides(stack, "kafka", replace(plain, kafka_settings=settings), plain)
-    both[0].cluster.access = {"ca_file": folder / CERTIFICATE}
-    return both
-
-
-def chronik_tls(stack: ExitStack, _: Namespace) -> list[Trials]:
-    return sides(stack, "chronik", SECURE, Setup())
-
-
 def chronik_acls(stack: ExitStack, _: Namespace) -> list[Trials]:
     allow = {"CHRONIK_GATEWAY_SECURITY__ALLOW_EVERYONE_IF_NO_ACL_FOUND": "true"}
-    both = sides(stack, "chronik", SECURE, replace(SECURE, chronik_environment=allow))
+    setups = {"With": SECURE, "Without": replace(SECURE, chronik_environment=allow)}
+    both = [Trials(name, stack.enter_context(running("chronik", setup))) for name, setup in setups.items()]
     acls = acls_of_a_company()
     for _number in range(ACL_COUNT // ACLS_AT_ONCE):
         post(both[0].cluster, "/v1/acls", {"acls": list(islice(acls, ACLS_AT_ONCE))})
@@ -141,21 +105,7 @@ def chronik_acls(stack: ExitStack, _: Namespace) -> list[Trials]:
     return both
 
 
-def tls_measures(system: str) -> list[Measure]:
-    figures = {
-        "write MB/s": "mb_per_second",
-        "write CPU ms per MB": "cpu_ms_per_mb",
-        "read MB/s": "read_mb_per_second",
-        "read CPU ms per MB": "read_cpu_ms_per_mb",
-    }
-    return [Measure(f"{system}, TLS: {what}", figure) for what, figure in figures.items()]
-
-
 ACL_MEASURES = [
     Measure(f"{ACL_COUNT:,} ACLs: {part}'s CPU µs per request", f"{part}_us") for part in ("gateway", "cluster")
 ]
-ROWS = {
-    "kafka-tls": Row(Stage(kafka_tls, has_warm_up=True), write_and_read, 90, tls_measures("Kafka")),
-    "chronik-tls": Row(Stage(chronik_tls), write_and_read, 60, tls_measures("Chronik")),
-    "chronik-acls": Row(Stage(chronik_acls), small_requests, 60, ACL_MEASURES),
-}
+ROWS = {"chronik-acls": Row(Stage(chronik_acls), small_requests, 60, ACL_MEASURES)}

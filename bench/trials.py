@@ -10,11 +10,13 @@ from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
 from pathlib import Path
 from statistics import harmonic_mean
+from typing import Any
 
 import machine
 from capped_disk import little_unwritten
 from clusters import Cluster
 from counting import Figures, load, load_with_events, opened, started
+from machine import REPLICAS
 from records import Load, scale
 
 BACKLOG = Load(1_000_000)
@@ -63,6 +65,8 @@ class Trials:
         self.partitions_max = sys.maxsize
         self.is_warming_up = False
         self.latency_seconds = LATENCY_SECONDS
+        # What flags change in the loads of default clients.
+        self.shape_changes: dict[str, Any] = {}
         self.is_used = False
         self.victims = count()
         self.on_event: Callable[[str], None] = lambda _: None
@@ -99,21 +103,25 @@ class Trials:
             self.settle()
             return self.write(topic, shape, duration=f"{seconds * self.factor:f}s")
 
-    def sustained_bulk(self, partitions: int = 12, **batching: object) -> Figures:
+    def sustained_bulk(self) -> Figures:
         """Above a factor of 0.5, the replicas get more than the page cache may keep unwritten, so Kafka waits too."""
-        volumes = self.cluster.disks if self.cluster.setup.volume else []
-        size_bytes = sustained_bytes() if self.cluster.is_local and not volumes else BULK_BYTES_MAX
-        shape = scale(Load(round(size_bytes / 1024), partitions=self.at_most(partitions)), self.factor)
-        with self.topic(shape.partitions) as topic, ExitStack() as limits:
+        size_bytes = sustained_bytes() if self.cluster.is_local and not self.cluster.setup.volume else BULK_BYTES_MAX
+        shape = scale(Load(round(size_bytes / 1024)), self.factor)
+        with self.topic(shape.partitions) as topic, self.writing_back():
             self.settle()
-            # Chronik acknowledges only what is on the disk.
-            for volume in volumes if self.cluster.has_jvm else []:
-                limits.enter_context(little_unwritten(volume, UNWRITTEN_BYTES_MAX))
             timeout = f"{TIMEOUT_SECONDS + size_bytes * self.factor / SLOWEST_BYTES_PER_SECOND:f}s"
-            figures = self.write(topic, shape, timeout=timeout, **batching)
+            figures = self.write(topic, shape, timeout=timeout)
         if written_mb := figures.get("disk_written_mb"):
-            figures["write_factor"] = written_mb / figures["mb"] / machine.REPLICAS
+            figures["write_factor"] = written_mb / figures["mb"] / REPLICAS
         return figures
+
+    @contextmanager
+    def writing_back(self) -> Iterator[None]:
+        """Meanwhile, Kafka can leave little unwritten on cloud volumes. Chronik acknowledges only what is on them."""
+        with ExitStack() as limits:
+            for volume in self.cluster.disks if self.cluster.setup.volume and self.cluster.has_jvm else []:
+                limits.enter_context(little_unwritten(volume, UNWRITTEN_BYTES_MAX))
+            yield
 
     def sized(self, kind: str, first_count: int, figure: str, run: Callable[[int], Figures]) -> Figures:
         """Runs a load that ends by a count, for about SMALL_SECONDS. A short run finds the rate first."""
@@ -135,9 +143,9 @@ class Trials:
         def run(total: int) -> Figures:
             each = max(1, total // producers)
             flags = {"partitions": 6, "size": 100, "producers": producers, "transactions": each, "resume": True}
-            figures = self.run("transactions", topic, records_each=TRANSACTION_RECORDS, **flags)
+            figures = self.run("transactions", topic, records_each=TRANSACTION_RECORDS, replicas=REPLICAS, **flags)
             self.topics[topic] += figures["transactions"] * TRANSACTION_RECORDS * flags["size"]
-            return figures
+            return figures | self.cpu_us_each(figures, "transactions")
 
         with self.topic(6, keep=True) as topic:
             return self.sized(f"transactions of {producers}", 40, "transactions_per_second", run)
@@ -170,10 +178,7 @@ class Trials:
         if shape.partitions not in self.kept:
             self.kept[shape.partitions] = self.create(shape.partitions)
             self.write(self.kept[shape.partitions], shape, read=False)
-        with Path(os.devnull).open("wb") as nowhere:
-            for file in opened(self.segments()):
-                while os.sendfile(nowhere.fileno(), file, None, 1 << 30):
-                    pass
+        self.fill_page_cache()
         self.settle()
         before = self.cluster.read_bytes()
         reads = [self.run("read", self.kept[shape.partitions], records=shape.records) for _ in range(2)]
@@ -182,6 +187,12 @@ class Trials:
             "read_factor": (self.cluster.read_bytes() - before) / sum(1e6 * read["mb"] for read in reads),
         }
         return reads[-1] | compiler_share(reads) | both
+
+    def fill_page_cache(self) -> None:
+        with Path(os.devnull).open("wb") as nowhere:
+            for file in opened(self.segments()):
+                while os.sendfile(nowhere.fileno(), file, None, 1 << 30):
+                    pass
 
     def groups(self, protocol: str) -> Figures:
         size = min(1, self.factor)
@@ -224,11 +235,15 @@ class Trials:
         if shape.partitions >= MANY_PARTITIONS and not self.topics[topic]:
             # `create` waits only for leaders. The first records also wait until all followers have their files.
             flags.setdefault("timeout", self.timeout(FIRST_WRITE_SECONDS))
-        figures = self.run("records", topic, **{**shape._asdict(), "resume": True, **flags})
+        figures = self.run("records", topic, **{**shape._asdict(), "resume": True, "replicas": REPLICAS, **flags})
         self.topics[topic] += 1e6 * figures["mb"]
         if self.cluster.is_local:
             figures["cpu_ms_per_mb"] = 1e3 * own_cpu_seconds(figures) / figures["mb"]
-        return figures
+        return figures | self.cpu_us_each(figures, "records")
+
+    def cpu_us_each(self, figures: Figures, counted: str) -> Figures:
+        """The cluster's CPU time, divided by this figure. That of a given cluster is unknown."""
+        return {"cpu_us_each": 1e6 * own_cpu_seconds(figures) / figures[counted]} if self.cluster.is_local else {}
 
     @contextmanager
     def topic(self, partitions: int, fsync: bool = False, keep: bool = False) -> Iterator[str]:
@@ -252,7 +267,7 @@ class Trials:
         del self.topics[topic]
         # Three replicas, and up to as much again for the headers of small records.
         bytes_max = 6 * sum(self.topics.values()) + LEFT_BYTES_MAX
-        files_max = machine.REPLICAS * sum(self.kept) + LEFT_FILES_MAX
+        files_max = REPLICAS * sum(self.kept) + LEFT_FILES_MAX
         deadline = time.monotonic() + DELETION_SECONDS_MAX
         while time.monotonic() < deadline:
             sizes = self.segments().values()
@@ -313,7 +328,7 @@ class Trials:
 
 def sustained_bytes() -> float:
     """The replicas of so many bytes fill twice what the page cache may keep unwritten."""
-    return 2 * machine.dirty_bytes_max() / machine.REPLICAS
+    return 2 * machine.dirty_bytes_max() / REPLICAS
 
 
 def own_cpu_seconds(figures: Figures) -> float:

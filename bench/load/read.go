@@ -37,13 +37,44 @@ func measureRead() (figures, error) {
 	flag.IntVar(&o.size, "size", 1024, "bytes per record value")
 	flag.IntVar(&o.fetchBytes, "fetch-bytes", defaultFetchBytes, "limit of a fetch")
 	partitionBytes := flag.Int("partition-bytes", 1<<20, "limit of a fetch for each partition")
+	isShared := flag.Bool("share", false, "read as the only worker of a share group")
 	flag.Parse()
 	if o.size < headerSize || min(o.records, o.producers) < 1 {
 		return nil, errors.New("-size must be at least 16, the other counts at least 1")
 	}
 	r := &rereadResult{MB: float64(o.records) * float64(o.size) / 1e6}
+	settings := []kgo.Opt{kgo.FetchMaxPartitionBytes(int32(*partitionBytes))}
+	if *isShared {
+		if err := startSharingAtBeginning(o); err != nil {
+			return nil, fmt.Errorf("configuring the share group %s: %w", o.topic, err)
+		}
+		settings = append(settings, kgo.ShareGroup(o.topic))
+	}
 	announce("begin")
-	return r, readBack(o, &r.readResult, kgo.FetchMaxPartitionBytes(int32(*partitionBytes)))
+	return r, readBack(o, &r.readResult, settings...)
+}
+
+// startSharingAtBeginning configures the share group that has the topic's name. By default, it would skip the backlog.
+func startSharingAtBeginning(o options) error {
+	ctx, cancel := context.WithTimeout(context.Background(), o.timeout)
+	defer cancel()
+	client, err := o.newClient(kgo.SeedBrokers(strings.Split(o.brokers, ",")...))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	request := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	request.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: o.topic,
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{
+			{Name: "share.auto.offset.reset", Value: new("earliest")},
+		},
+	}}
+	response, err := request.RequestWith(ctx, client)
+	if err != nil {
+		return err
+	}
+	return kerr.ErrorForCode(response.Resources[0].ErrorCode)
 }
 
 type probeResult struct {

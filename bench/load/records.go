@@ -86,6 +86,8 @@ type result struct {
 	TailP50Ms     float64 `json:"tail_p50_ms"`
 	TailP99Ms     float64 `json:"tail_p99_ms"`
 	TailP999Ms    float64 `json:"tail_p999_ms"`
+	// From the last ack until all replicas had every record.
+	CatchUpMs float64 `json:"catch_up_ms"`
 	readResult
 }
 
@@ -117,6 +119,7 @@ func measureRecords() (figures, error) {
 	flag.IntVar(&o.leadIn, "lead-in", 0, "latencies leave out so many first records of each producer; 0: a tenth")
 	flag.DurationVar(&o.backoff, "backoff", 0, "clients retry and refresh metadata after this long; 0: as franz-go")
 	reads := flag.Bool("read", true, "read the records back; otherwise that is left to the command read")
+	o.defineReplicasFlag()
 	o.defineFlags()
 	flag.Parse()
 	if o.size < headerSize || min(o.records, o.producers, o.partitions, o.inFlight, o.inARow, o.apart) < 1 {
@@ -187,6 +190,9 @@ func produce(o options, r *result) error {
 	if o.schemaID != 0 {
 		text = newAvroText(o.size)
 	}
+	if err := awaitReplicas(ctx, producers[0].client, o); err != nil {
+		return err
+	}
 
 	announce("begin")
 	started := time.Now()
@@ -195,12 +201,19 @@ func produce(o options, r *result) error {
 		running.Go(func() { p.run(ctx, started, text) })
 	}
 	running.Wait()
-	seconds := time.Since(started).Seconds()
-	var latenciesMs []float64
 	for _, p := range producers {
 		if failure := p.failure.Load(); failure != nil {
 			return fmt.Errorf("producing to %s: %w", o.topic, *failure)
 		}
+	}
+	acknowledged := time.Now()
+	if err := awaitReplicas(ctx, producers[0].client, o); err != nil {
+		return err
+	}
+	r.CatchUpMs = milliseconds(time.Since(acknowledged))
+	seconds := time.Since(started).Seconds()
+	var latenciesMs []float64
+	for _, p := range producers {
 		latenciesMs = append(latenciesMs, p.latenciesMs[p.unmeasured(p.sent):p.sent]...)
 		r.Records += p.sent
 	}

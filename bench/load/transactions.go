@@ -56,6 +56,7 @@ func measureTransactions() (figures, error) {
 	each := flag.Int("records-each", 100, "records per transaction")
 	older := flag.Bool("older-protocol", false, "add partitions by AddPartitionsToTxn, as clients before KIP-890 do")
 	flag.BoolVar(&o.resume, "resume", false, "the topic may have records: skip them")
+	o.defineReplicasFlag()
 	o.defineFlags()
 	flag.Parse()
 	if o.size < headerSize || min(o.producers, o.partitions, *count, *each) < 1 {
@@ -80,9 +81,15 @@ func measureTransactions() (figures, error) {
 	if err := commitAll(ctx, all, unmeasured); err != nil {
 		return nil, err
 	}
+	if err := awaitReplicas(ctx, all[0].client, o); err != nil {
+		return nil, err
+	}
 	announce("begin")
 	started := time.Now()
 	if err := commitAll(ctx, all, *count); err != nil {
+		return nil, err
+	}
+	if err := awaitReplicas(ctx, all[0].client, o); err != nil {
 		return nil, err
 	}
 	r := transactionResult{Transactions: o.producers * *count}

@@ -39,6 +39,17 @@ fn a_run_on_cold_jvms_is_repeated_up_to_the_limit_and_its_row_is_not_published()
 }
 
 #[test]
+fn the_default_clients_get_all_their_records_back_with_and_without_tls() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let rows =
+        "java-steady,java-share,java-commits-tls,librdkafka-share,librdkafka-commits,*-lz4-tls";
+    let flags = format!("--smoke --systems chronik --partitions 5 --producers 2 --rows {rows}");
+    let report = bench(&flags, folder.path()).output_of_success("the benchmark");
+
+    assert_eq!(report.matches(": CPU µs |").count(), 7, "{report}");
+}
+
+#[test]
 fn a_load_that_would_fill_the_disk_is_refused_before_a_cluster_starts() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let finished = bench("--rows bulk --scale 1000000000", folder.path());
