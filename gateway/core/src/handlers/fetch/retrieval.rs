@@ -292,8 +292,9 @@ impl<'a> FetchOperation<'a> {
             .partitions
             .is_sorted_by_key(PartitionFetchState::fetch_order)
         {
+            // A state is large, and this sort moves it only once.
             self.partitions
-                .sort_unstable_by_key(PartitionFetchState::fetch_order);
+                .sort_by_cached_key(PartitionFetchState::fetch_order);
             let groups = self
                 .partitions
                 .iter()
