@@ -215,11 +215,11 @@ async fn records_of_an_open_poll_are_dropped_and_read_again_if_the_client_has_ch
     let mut consumer = Consumer::with_open_poll().await;
     let brokers = &consumer.cluster.brokers;
     let broker = brokers[0].state.clone();
-    brokers[1].state.records.lock().clear();
     brokers[0].set_records(91, batch_with_headers(&[]));
     broker.released.cancel();
     consumer.seek(&[0], 5);
-    assert_eq!(consumer.poll().await, [(1, 0, true)]);
+    // The fetch waits for them, although the other broker has records too.
+    assert_eq!(consumer.poll().await, [(1, 0, true), (3, 0, true)]);
     // A broker that is late with the old response gets a new session.
     let sent = consumer.sent();
     assert!(

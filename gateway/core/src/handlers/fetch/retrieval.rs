@@ -107,6 +107,8 @@ pub struct FetchOperation<'a> {
     has_lost_session: bool,
     /// At first those that the previous fetch has left, and in the end those for the next one.
     open_polls: Vec<OpenPoll>,
+    /// The response to an open poll had something for the client, and was dropped.
+    has_dropped_poll_response: bool,
     memory: FetchMemory,
     /// The size up to which a broker's response in this round needs no further memory.
     covered_bytes: usize,
@@ -161,6 +163,7 @@ impl<'a> FetchOperation<'a> {
             refused: Vec::new(),
             has_lost_session: false,
             open_polls: Vec::new(),
+            has_dropped_poll_response: false,
             memory,
             covered_bytes: 0,
             received_bytes: 0,

@@ -2,7 +2,8 @@
 //! fetch. Ending and repeating them would cost three messages for each broker and fetch.
 //!
 //! Invariant: a fetch continues a poll only if it would send the same request. Otherwise it ends the poll, drops its
-//! response, and has the broker report those partitions again.
+//! response, and has the broker report those partitions again. It then waits for that report: a client that is too slow
+//! for any poll would otherwise get only the records of its fastest broker.
 
 use std::time::Duration;
 
@@ -66,6 +67,7 @@ impl FetchOperation<'_> {
         };
         let may_stay_open = start.max_wait_ms > 0
             && self.span.is_none()
+            && !self.has_dropped_poll_response
             && self.params.last_fetched_bytes < BULK_BYTES
             && broker_fetch.partition_indexes.iter().all(is_at_end);
         may_stay_open.then(|| PollRequest {
@@ -186,6 +188,7 @@ impl FetchOperation<'_> {
                 .collect()
         };
         self.add_woken_partitions(woken);
+        self.has_dropped_poll_response |= !response.partitions.is_empty();
         for group in named {
             if let Some(at) = self.index_by_raft_group.get(&group)
                 && let Some(kept) = &mut self.partitions[*at].partition.cached.at_broker
