@@ -116,6 +116,16 @@ async fn commits_use_a_stream_once_all_brokers_have_it_and_keep_their_results() 
         .controller
         .change_image(|image| image.set_fact(level));
     until("a commit is streamed", is_commit_streamed).await;
+
+    let streamed_count = || -> usize {
+        let brokers = cluster.brokers.iter();
+        brokers.map(|one| *one.state.streamed_commits.lock()).sum()
+    };
+    let (before, mut large) = (streamed_count(), request.clone());
+    large.topics[0].partitions = vec![partitions[2].clone(); 10_000];
+    let response = client.call(&large, 8).await;
+    assert_eq!(response.topics[0].partitions[9_999].error_code, 0);
+    assert_eq!(streamed_count(), before, "a large commit is a call");
 }
 
 #[tokio::test]

@@ -1,7 +1,8 @@
 //! Sends offset commits to a broker on open streams, because a call of its own costs more than the rest of a commit.
 //!
 //! Invariant: the streams open at the first commit, and no commit waits for them. Until then, and while brokers of the
-//! previous release may run, a commit is a call.
+//! previous release may run, a commit is a call. So is a large one, which would delay the commits of other clients, or
+//! break their stream if it exceeds the limit for a message.
 
 use std::sync::{Arc, OnceLock};
 
@@ -16,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Response, Status, Streaming};
 use uuid::Uuid;
 
-use super::bundle::{StreamBundle, StreamKey};
+use super::bundle::{BULK_BYTES, StreamBundle, StreamKey};
 use super::link::{BrokerStreamTarget, StreamLink};
 use super::stream::{BrokerStream, OutgoingRequests, StreamProtocol};
 use super::{BrokerLink, SMALL_REQUESTS_BYTES_MAX};
@@ -67,7 +68,9 @@ impl BrokerLink {
         shard: usize,
         request: v1::CommitOffsetsRequest,
     ) -> BoxFuture<'static, Result<Response<v1::CommitOffsetsResponse>, Status>> {
-        let Some(bundle) = self.commits.open_bundle(level) else {
+        let size_bytes = request.encoded_len();
+        let bundle = self.commits.open_bundle(level);
+        let Some(bundle) = bundle.filter(|_| size_bytes < BULK_BYTES) else {
             let mut client = self.groups_client();
             return async move { client.commit_offsets(request).await }.boxed();
         };
@@ -77,7 +80,7 @@ impl BrokerLink {
             is_bulk: false,
         });
         Box::pin(async move {
-            let committed = commit_on_stream(stream, request).await;
+            let committed = commit_on_stream(stream, request, size_bytes).await;
             committed
                 .map(Response::new)
                 .map_err(|error| Status::unavailable(error.to_string()))
@@ -113,8 +116,8 @@ impl CommitStreams {
 async fn commit_on_stream(
     stream: Arc<BrokerStream<CommitTraffic>>,
     commit: v1::CommitOffsetsRequest,
+    size_bytes: usize,
 ) -> Result<v1::CommitOffsetsResponse, CallError> {
-    let size_bytes = commit.encoded_len();
     let traceparent = current_trace().map(|trace| trace.traceparent());
     let make = |request_id| v1::StreamedCommitRequest {
         request_id,
