@@ -217,7 +217,8 @@ async fn records_of_an_open_poll_are_dropped_and_read_again_if_the_client_has_ch
     let broker = brokers[0].state.clone();
     brokers[0].set_records(91, batch_with_headers(&[]));
     broker.released.cancel();
-    consumer.seek(&[0], 5);
+    let at_end = HIGH_WATERMARK + 1;
+    consumer.seek(&[0], at_end);
     // The fetch waits for them, although the other broker has records too.
     assert_eq!(consumer.poll().await, [(1, 0, true), (3, 0, true)]);
     // A broker that is late with the old response gets a new session.
@@ -227,7 +228,7 @@ async fn records_of_an_open_poll_are_dropped_and_read_again_if_the_client_has_ch
         "{sent:?}"
     );
     let kept = broker.session.lock().clone().unwrap();
-    assert_eq!((kept[0].raft_group_id, kept[0].fetch_offset), (90, 5));
+    assert_eq!((kept[0].raft_group_id, kept[0].fetch_offset), (90, at_end));
 }
 
 #[tokio::test]
