@@ -5,14 +5,17 @@ import subprocess
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
+from math import ceil
 from pathlib import Path
 
 from clusters import CACHE
 from tallies import Key, Measure, Tally
 
 TOOLS = CACHE / "valgrind" / "bin"
+# A command takes a service less than this, so each service is counted for the same time.
+TURN_SECONDS = 0.15
 # Rust's code reaches mimalloc and the C library only through these, and no build inlines C into Rust.
-ALLOCATING = ["mi_malloc*", "mi_zalloc*", "mi_realloc*", "malloc", "calloc", "realloc", "posix_memalign"]
+ALLOCATING = ["mi_*alloc*", "malloc", "calloc", "realloc", "posix_memalign"]
 ALLOCATOR = re.compile(r"_?mi_|_int_|(malloc|calloc|realloc|posix_memalign)\b")
 CALLERS_KEPT = 6
 # Callgrind appends each caller to a name, after an apostrophe. A lifetime has one too.
@@ -42,22 +45,23 @@ class Callgrind:
         self.folder, self.names = folder, names
         self.command("instrumentation", "on")
 
-    def command(self, *words: str) -> None:
-        vgdb = [str(TOOLS / "vgdb"), f"--vgdb-prefix={self.folder}/vgdb"]
-        commands = ([*vgdb, f"--pid={pid}", *words] for pid in self.names)
-        calls = [subprocess.Popen(one, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) for one in commands]
-        for call in calls:
-            output = call.communicate()[0]
-            if call.returncode:
-                raise SystemExit(f"`vgdb {' '.join(words)}` has failed:\n{output}")
+    def command(self, *words: str, at: float = 0) -> float:
+        """Gives it to the services in turn, from the time `at` on. Returns the time of the first turn."""
+        at = max(at, time.monotonic())
+        for turn, pid in enumerate(self.names):
+            time.sleep(max(0, at + turn * TURN_SECONDS - time.monotonic()))
+            vgdb = [str(TOOLS / "vgdb"), f"--vgdb-prefix={self.folder}/vgdb", "--max-invoke-ms=10", f"--pid={pid}"]
+            ended = subprocess.run([*vgdb, *words], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+            if ended.returncode:
+                raise SystemExit(f"`vgdb {' '.join(words)}` has failed:\n{ended.stdout}")
+        return at
 
     def count(self, work: Callable[[], None]) -> tuple[Tally, float]:
-        """What the services have done during the work, and the seconds that it took."""
-        self.command("zero")
-        began = time.monotonic()
+        """What the services have done in some seconds that include the work, and those seconds."""
+        began = self.command("zero")
         work()
-        seconds = time.monotonic() - began
-        self.command("dump")
+        # In whole seconds, most timers of a service expire equally often in every window.
+        seconds = self.command("dump", at=began + ceil(time.monotonic() - began)) - began
         tally: Tally = defaultdict(float)
         for pid, name in self.names.items():
             (dump,) = self.folder.glob(f"callgrind.{pid}.*")

@@ -9,7 +9,7 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from statistics import median
@@ -26,19 +26,23 @@ from request_profile import write_profile
 from tallies import Measure, Tally, combined, total
 
 TOPIC = "counted"
-SHARDS = 2
-# Callgrind stalls a service while it translates code or writes a dump, which must not start an election.
+# With more, chance decides whether a commit arrives on its coordinator's shard or has to wake a second one.
+SHARDS = 1
+# Callgrind stalls a service while it translates code or writes a dump, which must not start an election. The
+# controller's sample is too rare to be in every window, so it could not be subtracted.
 SETTINGS = {
     "broker": {"worker-threads": SHARDS, "replication.peer-silence-ms": 30_000},
     "gateway": {"worker-threads": SHARDS},
-    "controller": {"session-timeout-ms": 30_000},
+    "controller": {"session-timeout-ms": 30_000, "sample-interval-ms": 3_600_000},
 }
+# A service sets this itself, but only after its first seconds (crates/service/src/memory/heap.rs).
+WARM_HEAP = {"MIMALLOC_PURGE_DELAY": "10000"}
 WINDOW_MS, LEAD_IN_MS = 3_000, 600
 SHOWN = [Measure.INSTRUCTIONS, Measure.ALLOCATIONS, Measure.SYSTEM_CALLS, Measure.SWITCHES]
 
 
 class Series(NamedTuple):
-    """The steps of `load requests`. Each is over before the next begins, even under callgrind."""
+    """The steps of `load requests`. Each has its responses before the next begins."""
 
     # Below 25 ms, each append carries the commit of the previous one, and no timer sends that.
     interval_ms: int = 15
@@ -48,7 +52,7 @@ class Series(NamedTuple):
 
 
 IDLE, PRODUCE, COMMIT = Series(), Series(batches=1), Series(commits=True)
-TAIL, STEADY = PRODUCE._replace(consumers=1), Series(interval_ms=100, batches=10, consumers=3)
+TAIL, STEADY = PRODUCE._replace(consumers=1), Series(interval_ms=200, batches=30, consumers=3)
 
 
 class Request(NamedTuple):
@@ -56,8 +60,9 @@ class Request(NamedTuple):
 
     series: Series
     base: Series
-    # Each step must send one request of this API.
+    # Each step must send so many requests of this API.
     api: str
+    in_step: int = 1
     partitions: int = 1
 
 
@@ -65,7 +70,7 @@ REQUESTS = {
     "produce": Request(PRODUCE, IDLE, "Produce"),
     "fetch": Request(TAIL, PRODUCE, "Fetch"),
     "commit": Request(COMMIT, IDLE, "OffsetCommit"),
-    "steady": Request(STEADY, IDLE, "Produce", partitions=100),
+    "steady": Request(STEADY, IDLE, "Produce", in_step=3, partitions=100),
 }
 USUAL = ["produce", "fetch", "commit"]
 # The cost of each request in each round.
@@ -80,24 +85,26 @@ class Window(NamedTuple):
     sent: Mapping[str, int]
 
 
+def send(client: subprocess.Popen[str], series: Series, steps: int) -> dict[str, int]:
+    """Returns the requests that the steps have taken, by API."""
+    print(json.dumps({**series._asdict(), "steps": steps}), file=client.stdin, flush=True)
+    if not (line := client.stdout and client.stdout.readline()):
+        raise SystemExit(f"`load requests` has ended with exit code {client.wait()}")
+    return dict(json.loads(line))
+
+
 class CountedCluster:
     """A cluster with its clients and its meter."""
 
     def __init__(self, client: subprocess.Popen[str], meter: Callgrind | KernelEvents) -> None:
         self.client, self.meter = client, meter
 
-    def send(self, series: Series, steps: int) -> dict[str, int]:
-        print(json.dumps({**series._asdict(), "steps": steps}), file=self.client.stdin, flush=True)
-        if not (line := self.client.stdout and self.client.stdout.readline()):
-            raise SystemExit(f"`load requests` has ended with exit code {self.client.wait()}")
-        return dict(json.loads(line))
-
     def window(self, series: Series) -> Window:
         """The lead-in opens the series' connections, and lets the work of the previous one end."""
-        self.send(series, LEAD_IN_MS // series.interval_ms)
+        send(self.client, series, LEAD_IN_MS // series.interval_ms)
         steps = WINDOW_MS // series.interval_ms
         sent: dict[str, int] = {}
-        tally, seconds = self.meter.count(lambda: sent.update(self.send(series, steps)))
+        tally, seconds = self.meter.count(lambda: sent.update(send(self.client, series, steps)))
         return Window(tally, seconds, steps, sent)
 
     def round(self, requests: Mapping[str, Request]) -> Iterator[tuple[str, Tally]]:
@@ -112,14 +119,15 @@ class CountedCluster:
         }
         for name, request in requests.items():
             window = windows[request.series]
-            if window.sent.get(request.api) != window.steps:
+            if window.sent.get(request.api) != window.steps * request.in_step:
                 raise SystemExit(f"{name}: {window.steps} steps have sent {window.sent}")
-            cost = combined([(1, per_step[request.series]), (-1, per_step[request.base])])
+            share = 1 / request.in_step
+            cost = combined([(share, per_step[request.series]), (-share, per_step[request.base])])
             yield name, by_service(cost, per_step[request.series], has_one_leader=request.partitions == 1)
 
 
 def by_service(cost: Tally, step: Tally, has_one_leader: bool) -> Tally:
-    """Clients see only one node, so the leader is taken to be the broker that has done the most in a step."""
+    """The leader is the broker that has done the most in a step."""
     brokers = {key.process for key in step if key.process.startswith("broker")}
     busiest = max(
         brokers, key=lambda one: total(step, Measure.INSTRUCTIONS, one) + total(step, Measure.SYSTEM_CALLS, one)
@@ -133,41 +141,44 @@ def by_service(cost: Tally, step: Tally, has_one_leader: bool) -> Tally:
     return combined([(1, cost)], service)
 
 
-def schedule_in_order(cluster: Cluster) -> None:
+def schedule_in_order(pids: Iterable[int], priority: int) -> None:
     """Gives all threads one core and one real-time priority, which new threads inherit.
 
     They then run in the order of their wake-ups, and each until it waits. So neither other programs nor the number of
     cores decide which events a thread finds together.
     """
     core = max(os.sched_getaffinity(0))
-    for task in (task for one in cluster.processes for task in Path(f"/proc/{one['pid']}/task").iterdir()):
+    for task in (task for pid in pids for task in Path(f"/proc/{pid}/task").iterdir()):
         with suppress(ProcessLookupError):
             os.sched_setaffinity(int(task.name), [core])
-            os.sched_setscheduler(int(task.name), os.SCHED_FIFO, os.sched_param(1))
+            os.sched_setscheduler(int(task.name), os.SCHED_FIFO, os.sched_param(priority))
 
 
 @contextmanager
 def counted_cluster(folder: Path, meter: type[Callgrind | KernelEvents], partitions: int) -> Iterator[CountedCluster]:
+    settings = dict(one for role, values in SETTINGS.items() for one in variables(role, values))
     setup = Setup(
         chronik_folder=folder,
         chronik_flags=["--controllers=1"],
-        chronik_environment=dict(one for role, settings in SETTINGS.items() for one in variables(role, settings)),
+        chronik_environment=settings | WARM_HEAP,
         service_prefix=callgrind.PREFIX if meter is Callgrind else (),
-        parent=None if os.environ.get("DISK") else RAM_DISK,
+        # On a disk, the three fsyncs end in any order, and that decides which events share a wake-up.
+        parent=RAM_DISK,
     )
     with running("chronik", setup) as cluster:
         load(cluster, "create", TOPIC, partitions=partitions)
         command = driver.command_line(cluster, "requests", TOPIC, {"partitions": partitions})
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as client:
             try:
-                counted = CountedCluster(
-                    client, meter(cluster.folder, {one["pid"]: one["name"] for one in cluster.processes})
-                )
-                # The first records create the files of each partition.
-                counted.send(PRODUCE, partitions)
-                counted.send(COMMIT, 1)
-                schedule_in_order(cluster)
-                yield counted
+                # Before the meter slows the services, the group forms and each partition gets its files.
+                send(client, PRODUCE, partitions)
+                send(client, COMMIT, 1)
+                services = {one["pid"]: one["name"] for one in cluster.processes}
+                started = meter(cluster.folder, services)
+                # The clients run only when no service has work left, so requests never overlap.
+                schedule_in_order(services, priority=2)
+                schedule_in_order([client.pid], priority=1)
+                yield CountedCluster(client, started)
             finally:
                 client.kill()
 
@@ -190,7 +201,13 @@ def typical(rounds: list[Tally], measure: Measure, service: str | None = None) -
 
 def with_spread(rounds: list[Tally], measure: Measure) -> str:
     totals = [total(one, measure) for one in rounds]
-    return f"{rounded(median(totals))} ±{(max(totals) - min(totals)) / 2 / median(totals):.1%}"
+    spread = f" ±{(max(totals) - min(totals)) / 2 / median(totals):.1%}" if len(totals) > 1 else ""
+    return rounded(median(totals)) + spread
+
+
+def signed(count: float) -> str:
+    """A service without work for a request can be a little below its idle cost."""
+    return f"-{rounded(-count)}" if count < 0 else rounded(count)
 
 
 def counts_table(costs: Costs) -> str:
@@ -198,7 +215,7 @@ def counts_table(costs: Costs) -> str:
     for name, rounds in costs.items():
         rows.append([name, "**all**", *(with_spread(rounds, measure) for measure in SHOWN)])
         for service in sorted({key.process for key in rounds[0]}):
-            rows.append(["", service, *(rounded(typical(rounds, measure, service)) for measure in SHOWN)])
+            rows.append(["", service, *(signed(typical(rounds, measure, service)) for measure in SHOWN)])
     return table(["Request", "Service", *(measure.capitalize() for measure in SHOWN)], rows)
 
 

@@ -33,7 +33,7 @@ const (
 type series struct {
 	Steps      int `json:"steps"`
 	IntervalMs int `json:"interval_ms"`
-	// A step sends this many batches of one record in one request, to the topic's partitions in turn.
+	// A step sends this many batches of one record together, to the topic's partitions in turn.
 	Batches int `json:"batches"`
 	// Each consumer reads all partitions, and a step waits until all of them have its records.
 	Consumers int  `json:"consumers"`
