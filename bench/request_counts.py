@@ -18,7 +18,7 @@ from typing import NamedTuple
 import callgrind
 import driver
 from callgrind import Callgrind
-from clusters import BIN, RAM_DISK, Cluster, Setup, running
+from clusters import BIN, RAM_DISK, Setup, running
 from counting import load, rounded, variables
 from kernel_events import KernelEvents
 from report import table

@@ -99,7 +99,8 @@ func runRequests() (figures, error) {
 }
 
 func (r *requester) newClient(settings ...kgo.Opt) (*kgo.Client, error) {
-	return kgo.NewClient(append(settings, kgo.SeedBrokers(strings.Split(r.brokers, ",")...), kgo.WithHooks(&r.tally))...)
+	seeds := kgo.SeedBrokers(strings.Split(r.brokers, ",")...)
+	return kgo.NewClient(append(settings, seeds, kgo.WithHooks(&r.tally))...)
 }
 
 // connect returns when the member has its partitions. It fetches nothing, so that a commit is counted alone.
