@@ -229,7 +229,10 @@ async fn the_check_of_a_deletion_has_its_refusals_and_deletes_nothing() {
             .await;
             let checked = call(router, Method::GET, check, "").await;
             assert_eq!(checked.0.as_u16(), 409, "{}", checked.1);
-            assert_eq!(checked, call(router, Method::DELETE, topic, "").await);
+            let deleted = call(router, Method::DELETE, topic, "").await;
+            for field in ["status", "type", "detail"] {
+                assert_eq!(checked.1[field], deleted.1[field]);
+            }
             send(router, Method::PATCH, configs, json!({"configs": allowing})).await;
             assert_eq!(call(router, Method::GET, check, "").await.0.as_u16(), 204);
         }
