@@ -789,6 +789,7 @@ export interface components {
       | "controllers-lagging"
       | "controllers-disagree"
       | "controllers-behind"
+      | "controllers-found-alone"
       | "deletions-paused"
       | "brokers-unreachable"
       | "peers-unreachable"
