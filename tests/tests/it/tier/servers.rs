@@ -41,6 +41,10 @@ fn the_tier_works_with_odd_servers_and_slow_links() {
 
 fn a_rule_that_expires_objects_stops_uploads(tiered: &TieredCluster) {
     tiered.relay.set(|request| {
+        // The services learn the form of ETags once, and this server passes that probe.
+        if has_quoted_etag(request) {
+            return error(412, "PreconditionFailed", "");
+        }
         let mut response = request.forward();
         if let Some(end) = response.iter().position(|byte| *byte == b'\n') {
             let header = b"x-amz-expiration: expiry-date=\"Fri, 01 Jan 2100 00:00:00 GMT\", rule-id=\"old\"\r\n";
@@ -53,19 +57,20 @@ fn a_rule_that_expires_objects_stops_uploads(tiered: &TieredCluster) {
     assert_eq!(tiered.segments(TOPIC).len(), 0);
 }
 
+fn has_quoted_etag(request: &Request) -> bool {
+    let etag = request.header("if-match");
+    etag.is_some_and(|etag| etag.contains('"'))
+}
+
 /// It refuses quoted ETags like Ceph, a second write to a key within a second like R2, and other regions.
 fn uploads_pass_a_strict_server(tiered: &TieredCluster) {
     let written = Mutex::new(HashMap::<String, Instant>::new());
     tiered.relay.set(move |request| {
-        let has = |header, text| {
-            request
-                .header(header)
-                .is_some_and(|value| value.contains(text))
-        };
-        if !has("authorization", "/eu-north-1/") {
+        let authorization = request.header("authorization");
+        if !authorization.is_some_and(|value| value.contains("/eu-north-1/")) {
             return error(400, "AuthorizationHeaderMalformed", "");
         }
-        if has("if-match", "\"") {
+        if has_quoted_etag(request) {
             return error(412, "PreconditionFailed", "");
         }
         if request.is("PUT", "/probes/") {
