@@ -99,7 +99,7 @@ struct ServiceFaults {
     stalls: BTreeMap<usize, Stall>,
 }
 
-/// Its `Cluster` can be read through it. Only the fleet starts and stops services, so that it can tell crashes.
+/// A fleet gives read access to its `Cluster`. It starts and stops all services itself, so any other exit is a crash.
 pub struct Fleet {
     faults: BTreeMap<String, ServiceFaults>,
     cluster: Cluster,
